@@ -95,6 +95,7 @@ impl Dataset {
             in_script: false,
             marks_cursors: false,
             hides_pinned: false,
+            shares_idle_times: false,
             tenure: 0,
             from_master: true,
             recorded: false,

@@ -41,6 +41,8 @@ pub struct Env {
     pub hides_pinned: bool,
     /// In sync mode, a number that grows with each election; otherwise 0.
     pub tenure: u64,
+    /// A successor is to know when a stream's consumers were last seen, so their attempts are logged even if they get nothing.
+    pub shares_idle_times: bool,
     /// False if nobody will ask for the effects of commands: there is no need to describe them.
     pub recorded: bool,
     /// `lazyfree-lazy-user-del`: DEL behaves as UNLINK (visible only in statistics).

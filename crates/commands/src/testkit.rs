@@ -66,6 +66,7 @@ impl Default for Kit {
                 marks_cursors: false,
                 hides_pinned: false,
                 tenure: 0,
+                shares_idle_times: false,
                 from_master: false,
                 recorded: true,
                 lazy_user_del: false,

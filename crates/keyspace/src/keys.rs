@@ -51,6 +51,8 @@ pub struct Keys<'a> {
     pub options: KeyOptions,
     /// What has changed so far.
     pub changes: Changes,
+    /// The earlier access field of the first key that a lookup for a write has marked as used.
+    touched: Option<u32>,
     /// Old states, while changes may have to be taken back.
     pub(crate) undo: Option<Box<Undo>>,
 }
@@ -90,7 +92,7 @@ impl<'a> Keys<'a> {
         known: Option<(&'a [u8], u64)>,
     ) -> Keys<'a> {
         debug_assert!(known.is_none_or(|(key, hash)| hash == hash_bytes(key)));
-        Keys { held, known, db, options, changes: Changes::default(), undo: None }
+        Keys { held, known, db, options, changes: Changes::default(), touched: None, undo: None }
     }
 
     /// The keyspace as a whole.
@@ -230,9 +232,28 @@ impl<'a> Keys<'a> {
         let StripeData { dbs, noise, .. } = self.held.of_key(hash, key);
         let entry = dbs[db].get_touch(hash, key)?;
         if options.touch {
+            let before = entry.access();
             options.policy.touch(entry, options.now, noise);
+            self.touched = self.touched.or((entry.access() != before).then_some(before));
         }
         Some(entry)
+    }
+
+    /// Call it after a command that has logged nothing. Replicas then hear of its `keys` as they do of those that were read.
+    #[inline]
+    pub fn note_touch<'k, I: IntoIterator<Item = &'k [u8]>>(&mut self, keys: impl FnOnce() -> I) {
+        let Some(before) = self.touched.take() else { return };
+        let (recency, db) = (&self.held.space().recency, self.db);
+        for key in keys() {
+            let (hash, space) = (hash_bytes(key), self.held.space());
+            if !self.held.mask().has(space.stripe_of_hash(hash, key)) {
+                continue;
+            }
+            let StripeData { dbs, read_notes, .. } = self.held.of_key(hash, key);
+            if let Some(entry) = dbs[db].get(hash, key) {
+                recency.note(read_notes, self.options.policy, (db, hash), before, entry);
+            }
+        }
     }
 
     /// The entry of a key, for a look that leaves no trace.
@@ -334,7 +355,9 @@ impl<'a> Keys<'a> {
         let StripeData { dbs, pass, noise, .. } = self.held.of_key(hash, key);
         let entry = dbs[db].get_write(hash, key, pass)?;
         if options.touch {
+            let before = entry.access();
             options.policy.touch(entry, options.now, noise);
+            self.touched = self.touched.or((entry.access() != before).then_some(before));
         }
         Some(entry)
     }

@@ -551,6 +551,7 @@ impl Node {
                 env.marks_cursors = session.info.is_router.load(Relaxed)
                     && !(worker.routes.is_some() && command.spec.name == "scan");
                 env.tenure = self.in_sync().tenure();
+                env.shares_idle_times = self.shares_idle_times();
                 env.may_block = !in_exec && !from_master;
                 env.recorded = self.records(from_master);
                 env.reads_every_key = from_master

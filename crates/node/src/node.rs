@@ -408,6 +408,7 @@ fn derive_settings(
         in_script: false,
         marks_cursors: false,
         hides_pinned: false,
+        shares_idle_times: false,
         tenure: 0,
         from_master: false,
         recorded: true,

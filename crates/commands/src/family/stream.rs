@@ -15,9 +15,9 @@ mod room;
 mod trim;
 
 use crate::family::common::bulk_elem;
-use crate::{Command, DataFn};
+use crate::{Command, DataFn, Env};
 use resp::{OwnedArgs, Reply};
-use structures::{Pending, StreamEntry, StreamGroup, StreamId};
+use structures::{ConsumerNo, Pending, StreamEntry, StreamGroup, StreamId};
 
 /// The commands of this family.
 pub const TABLE: &[&Command<DataFn>] = &[
@@ -129,6 +129,17 @@ fn group_id_effect(key: &[u8], name: &[u8], group: &StreamGroup) -> OwnedArgs {
 /// What tells a replica of a new consumer, also if that gets nothing.
 fn consumer_effect(key: &[u8], group: &[u8], consumer: &[u8]) -> OwnedArgs {
     OwnedArgs::from_parts(&[&b"XGROUP"[..], b"CREATECONSUMER", key, group, consumer])
+}
+
+/// Notes that a consumer has tried to get entries. True if replicas have to hear of that even if it gets none, which is once a second.
+fn see_consumer(env: &Env, group: &mut StreamGroup, consumer: ConsumerNo) -> bool {
+    let before = std::mem::replace(&mut group.consumer_mut(consumer).seen_time, env.now.0);
+    env.shares_idle_times && before / 1000 != env.now.0 / 1000
+}
+
+/// What tells a replica of that. No entry has this ID.
+fn sighting_effect(key: &[u8], group: &[u8], consumer: &[u8]) -> OwnedArgs {
+    OwnedArgs::from_parts(&[b"XCLAIM", key, group, consumer, b"0", b"0-0", b"JUSTID"])
 }
 
 pub use read::no_group_to_read;

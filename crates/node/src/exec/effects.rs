@@ -46,6 +46,8 @@ impl Node {
     ) {
         let dirty = keys.changes.dirty;
         if dirty == 0 && keys.changes.is_quiet() {
+            let positions = || keys_of(command.spec, args).unwrap_or_default();
+            keys.note_touch(|| positions().into_iter().map(|(at, _)| args.at(at)));
             return;
         }
         keys.changes.dirty = 0;

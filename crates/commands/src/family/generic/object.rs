@@ -72,7 +72,8 @@ const IDLETIME: Command<DataFn> = Command::new(
                  LRU and LFU data will take some time to adjust.",
             ));
         }
-        let idle = access.map(|access| i64::from(policy.reading(access, ctx.env.now)));
+        let (space, now) = (ctx.keys.space(), ctx.env.now);
+        let idle = access.map(|it| i64::from(space.least_idle(policy.reading(it, now), now)));
         integer_or_null(ctx, idle)
     },
 );

@@ -6,7 +6,9 @@ use super::room::Room;
 use super::{claim_effect, group_id_effect, put_entry, put_id};
 use crate::args::{int_between_or, int_or};
 use crate::family::common::*;
-use crate::{Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
+use crate::{
+    Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Env, Group, at,
+};
 use keyspace::EventClass;
 use resp::{Args, OwnedArgs, Reply};
 use structures::{ConsumerNo, Pending, Stream, StreamId};
@@ -100,11 +102,22 @@ struct Claimer<'a> {
     effects: Vec<OwnedArgs>,
     /// Number of changes.
     changes: u64,
+    /// See [`super::see_consumer`].
+    owes_sighting: bool,
 }
 
 impl Claimer<'_> {
     fn pending(&self, id: StreamId) -> Option<Pending> {
         self.stream.group(self.group)?.pending(id).copied()
+    }
+
+    /// The effects, and the number of changes.
+    fn end(mut self, name: &[u8]) -> (Vec<OwnedArgs>, u64) {
+        if self.owes_sighting {
+            self.effects.push(super::sighting_effect(self.key, self.group, name));
+            self.changes = self.changes.max(1);
+        }
+        (self.effects, self.changes)
     }
 
     fn note(&mut self, id: StreamId, pending: &Pending) {
@@ -140,6 +153,7 @@ impl Claimer<'_> {
             group.set_pending(id, pending);
             group.consumer_mut(self.consumer).active_time = self.now;
         }
+        self.owes_sighting = false;
         match self.stream.get(id) {
             Some(entry) if !self.just_id => put_entry(self.reply, &entry),
             _ => put_id(self.reply, id),
@@ -153,15 +167,15 @@ fn claimer<'a>(
     stream: Option<&'a mut Stream>,
     reply: &'a mut Reply,
     args: &Args<'a>,
-    now: i64,
+    env: &Env,
 ) -> Result<(Claimer<'a>, bool), CommandError> {
-    let (key, group) = (args.at(1), args.at(2));
+    let (key, group, now) = (args.at(1), args.at(2), env.now.0);
     let missing = || no_key_or_group(key, group);
     let stream = stream.ok_or_else(missing)?;
     let found = stream.group_mut(group).ok_or_else(missing)?;
     let known = found.consumer_no(args.at(3));
     let consumer = known.or_else(|| found.add_consumer(args.at(3), now)).ok_or_else(missing)?;
-    found.consumer_mut(consumer).seen_time = now;
+    let owes_sighting = super::see_consumer(env, found, consumer);
     let claimer = Claimer {
         stream,
         reply,
@@ -173,6 +187,7 @@ fn claimer<'a>(
         just_id: false,
         effects: Vec::new(),
         changes: 0,
+        owes_sighting,
     };
     Ok((claimer, known.is_none()))
 }
@@ -216,7 +231,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     {
         room_for(stream, args, ids.iter().copied(), options.just_id).secure(ctx.reply)?;
     }
-    let (mut claimer, made) = claimer(ctx.keys.stream_mut(args.at(1))?, ctx.reply, args, now)?;
+    let (mut claimer, made) = claimer(ctx.keys.stream_mut(args.at(1))?, ctx.reply, args, ctx.env)?;
     (claimer.min_idle, claimer.just_id) = (min_idle, options.just_id);
     let mut moved_on = false;
     if let Some(group) = claimer.stream.group_mut(claimer.group)
@@ -260,7 +275,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             claimer.effects.push(group_id_effect(claimer.key, claimer.group, group));
         }
     }
-    let Claimer { effects, changes, .. } = claimer;
+    let (effects, changes) = claimer.end(args.at(3));
     finish(ctx, args, made, changes, effects)
 }
 
@@ -295,7 +310,7 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             .filter(|(id, pending)| is_idle(pending, now, min_idle) || stream.get(*id).is_none());
         room_for(stream, args, due.take(count).map(|(id, _)| id), just_id).secure(ctx.reply)?;
     }
-    let (mut claimer, made) = claimer(ctx.keys.stream_mut(args.at(1))?, ctx.reply, args, now)?;
+    let (mut claimer, made) = claimer(ctx.keys.stream_mut(args.at(1))?, ctx.reply, args, ctx.env)?;
     (claimer.min_idle, claimer.just_id) = (min_idle, just_id);
     let outer = claimer.reply.mark();
     let (mut len, mut deleted, mut cursor) = (0, Vec::new(), StreamId::ZERO);
@@ -329,7 +344,7 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             count -= 1;
         }
     }
-    let Claimer { reply, effects, changes, .. } = claimer;
+    let ((effects, changes), reply) = (claimer.end(args.at(3)), &mut *ctx.reply);
     let mut head = Reply::default();
     head.array(3);
     put_id(&mut head, cursor);

@@ -317,8 +317,7 @@ fn read_group(
     after: StreamId,
     effects: &mut Vec<OwnedArgs>,
 ) -> Result<bool, CommandError> {
-    let now = ctx.env.now.0;
-    let Ctx { keys, reply, .. } = ctx;
+    let (now, Ctx { keys, reply, env, .. }) = (ctx.env.now.0, ctx);
     let Some(stream) = keys.stream_mut(key)? else { return Ok(false) };
     let Some(found) = stream.group_mut(group) else { return Ok(false) };
     let known = found.consumer_no(consumer);
@@ -326,7 +325,7 @@ fn read_group(
         Some(no) => no,
         None => return Ok(false),
     };
-    found.consumer_mut(no).seen_time = now;
+    let (owes_sighting, effects_before) = (super::see_consumer(env, found, no), effects.len());
     let last_id = found.last_id;
     let idle = match request.claim.filter(|_| after == StreamId::MAX) {
         Some(min_idle) => idle_entries(stream, group, now - min_idle, request.count),
@@ -335,7 +334,8 @@ fn read_group(
     let mut done = true;
     if after != StreamId::MAX {
         put_stream_head(reply, key);
-        put_history(reply, stream, request, group, no, after, now);
+        Delivery { reply, stream, key, name: group, consumer: no, now, effects }
+            .repeat(request, after);
     } else if idle.is_empty() && stream.last_entry_id().is_none_or(|last| last <= last_id) {
         done = false;
     } else {
@@ -343,8 +343,11 @@ fn read_group(
     }
     // An XCLAIM makes it, too.
     let is_claimed = done && after == StreamId::MAX && !request.noack;
+    let is_sighting = owes_sighting && !is_claimed && effects.len() == effects_before;
     if known.is_none() && !is_claimed {
         effects.push(super::consumer_effect(key, group, consumer));
+    } else if is_sighting {
+        effects.push(super::sighting_effect(key, group, consumer));
     }
     if done && after == StreamId::MAX {
         let mark = reply.mark();
@@ -357,7 +360,7 @@ fn read_group(
         keys.notify(EventClass::STREAM, "xgroup-createconsumer", key);
         keys.dirty(1);
     }
-    keys.dirty(u64::from(done));
+    keys.dirty(u64::from(done || is_sighting));
     Ok(done)
 }
 
@@ -442,39 +445,33 @@ impl Delivery<'_> {
         }
         given.len()
     }
-}
 
-/// What a consumer has got already and not acknowledged. Entries that are deleted meanwhile come
-/// without fields.
-/// Source: redis 7.2 `t_stream.c:streamReplyWithRangeFromConsumerPEL`.
-fn put_history(
-    reply: &mut Reply,
-    stream: &mut Stream,
-    request: &Request<'_>,
-    name: &[u8],
-    consumer: ConsumerNo,
-    after: StreamId,
-    now: i64,
-) {
-    let start = after.next().unwrap_or(StreamId::MAX);
-    let ids: Vec<StreamId> = stream.group(name).map_or_else(Vec::new, |group| {
-        group.consumer(consumer).pending(start, StreamId::MAX).take(request.count).collect()
-    });
-    reply.array(ids.len());
-    for id in ids {
-        let Some(entry) = stream.get(id) else {
-            reply.array(2);
-            put_id(reply, id);
-            reply.null_array();
-            continue;
-        };
-        put_entry(reply, &entry);
-        if let Some(group) = stream.group_mut(name)
-            && let Some(mut pending) = group.pending(id).copied()
-        {
-            pending.delivered_at = now;
-            pending.count_delivery();
-            group.set_pending(id, pending);
+    /// Delivers again what the consumer has got and not acknowledged. Entries that were deleted meanwhile come without fields.
+    /// Unlike Redis 7, this logs each delivery, so that a successor has its time and count.
+    /// Source: redis 7.2 `t_stream.c:streamReplyWithRangeFromConsumerPEL`.
+    fn repeat(self, request: &Request<'_>, after: StreamId) {
+        let Delivery { reply, stream, key, name, consumer, now, effects } = self;
+        let start = after.next().unwrap_or(StreamId::MAX);
+        let ids: Vec<StreamId> = stream.group(name).map_or_else(Vec::new, |group| {
+            group.consumer(consumer).pending(start, StreamId::MAX).take(request.count).collect()
+        });
+        reply.array(ids.len());
+        for id in ids {
+            let Some(entry) = stream.get(id) else {
+                reply.array(2);
+                put_id(reply, id);
+                reply.null_array();
+                continue;
+            };
+            put_entry(reply, &entry);
+            if let Some(group) = stream.group_mut(name)
+                && let Some(mut pending) = group.pending(id).copied()
+            {
+                pending.delivered_at = now;
+                pending.count_delivery();
+                group.set_pending(id, pending);
+                effects.push(claim_effect(key, name, group, id, &pending));
+            }
         }
     }
 }
@@ -508,8 +505,11 @@ fn room_for_group(
         if let Some(start) = after.next() {
             let own = group.consumer_no(consumer).map(|no| group.consumer(no));
             let history = own.into_iter().flat_map(|own| own.pending(start, StreamId::MAX));
-            history.take(request.count).for_each(|id| room.show(stream.get(id)));
-            new().take(*before).for_each(|entry| room.show(Some(entry)));
+            let entries = history.take(request.count).map(|id| stream.get(id));
+            for entry in entries.chain(new().take(*before).map(Some)) {
+                room.show(entry);
+                room.claim([key, name, consumer]);
+            }
             continue;
         }
         for id in &idle {

@@ -12,7 +12,7 @@ fn random_command(rng: &mut Prng, last_id: &mut u64) -> String {
         2 => format!("MAXLEN ~ {count} LIMIT 6"),
         _ => format!("MINID {id}"),
     };
-    match rng.below(20) {
+    match rng.below(22) {
         0 => format!("XTRIM s {trim} {policy}"),
         1 => format!("XDELEX s {policy} IDS 1 {id}"),
         2..4 => format!("XACKDEL s g{group} {policy} IDS 2 {id} {}", id + 1),
@@ -23,6 +23,7 @@ fn random_command(rng: &mut Prng, last_id: &mut u64) -> String {
         }
         12 => format!("XAUTOCLAIM s g{group} c0 40 {id} COUNT 2"),
         13 => format!("XGROUP DELCONSUMER s g{group} c1"),
+        20 | 21 => format!("XREADGROUP GROUP g{group} c{} COUNT {count} STREAMS s 0", id % 3),
         which => {
             *last_id += 1;
             format!("XADD s {policy} {} {last_id} f v", if which == 14 { &trim } else { "" })
@@ -60,5 +61,33 @@ fn effects_reproduce_entries_and_pending_lists() {
             master.advance(1);
             replica.advance(1);
         }
+    }
+}
+
+#[test]
+fn a_consumer_that_gets_nothing_is_logged_once_a_second_if_a_successor_needs_that() {
+    let attempts = [
+        "XREADGROUP GROUP g c STREAMS s >",
+        "XREADGROUP GROUP g c STREAMS s 0",
+        "XAUTOCLAIM s g c 0 0",
+    ];
+    for (attempt, is_shared) in attempts.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let (mut master, mut replica, mut logged) = (Kit::default(), Kit::default(), 0);
+        (master.env.shares_idle_times, replica.env.from_master) = (is_shared, true);
+        for kit in [&mut master, &mut replica] {
+            kit.line("XGROUP CREATE s g 0 MKSTREAM");
+            kit.line("XGROUP CREATECONSUMER s g c");
+        }
+        for _ in 0..50 {
+            master.advance(100);
+            replica.advance(100);
+            for effect in master.line(attempt).effect.split_terminator("; ") {
+                assert_eq!(replica.line(effect).reply, "*0");
+                logged += 1;
+            }
+        }
+        assert_eq!(logged, if is_shared { 5 } else { 0 }, "{attempt}");
+        let [ours, theirs] = [master, replica].map(|mut kit| kit.line("XINFO CONSUMERS s g").reply);
+        assert_eq!(ours == theirs, is_shared, "{attempt}: {ours} and {theirs}");
     }
 }

@@ -196,7 +196,11 @@ fn groups_give_each_entry_once() {
              XCLAIM k g c 0 1-2 TIME 1700000000000 RETRYCOUNT 1 FORCE JUSTID LASTID 1-2; \
              XGROUP SETID k g 1-2 ENTRIESREAD 2",
         ),
-        ("XREADGROUP GROUP g c STREAMS k 0", ""),
+        (
+            "XREADGROUP GROUP g c STREAMS k 0",
+            "XCLAIM k g c 0 1-1 TIME 1700000000000 RETRYCOUNT 2 FORCE JUSTID LASTID 1-2; \
+             XCLAIM k g c 0 1-2 TIME 1700000000000 RETRYCOUNT 2 FORCE JUSTID LASTID 1-2",
+        ),
         (
             "XREADGROUP GROUP g d NOACK STREAMS k >",
             "XGROUP CREATECONSUMER k g d; XGROUP SETID k g 2-0 ENTRIESREAD 3",
