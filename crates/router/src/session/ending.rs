@@ -11,7 +11,7 @@ use super::{Context, Session};
 use crate::buffer::Buffer;
 use stdx::MonoMs;
 
-/// A client that leaves after its request has been held for this long has given up on it.
+/// A client whose input has ended may have given up on a request that has waited this long, and repeated it elsewhere.
 const GIVEN_UP_MS: u64 = 1000;
 
 /// Why a session has halted.
@@ -48,11 +48,22 @@ impl Session {
         }
     }
 
-    /// Its requests cannot proceed at once. During a shutdown the client still waits, so they go on while others are in flight.
+    /// Its requests cannot proceed at once. If the client has ended its input, they wait for [`GIVEN_UP_MS`] in all.
+    /// During a shutdown the client still waits, and they go on only while others are in flight.
     pub(super) fn halt_if_input_ended(&mut self, cx: &Context) {
-        if self.input_ended_at.is_some() && !(self.is_stopping && self.queue.in_flight() > 0) {
+        let halts = match self.is_stopping {
+            true => self.queue.in_flight() == 0,
+            false => self.input_ended_at.is_some() && self.has_waited_too_long(cx),
+        };
+        if halts {
             self.halt(cx, Halt::InputEnded);
         }
+    }
+
+    fn has_waited_too_long(&mut self, cx: &Context) -> bool {
+        let held_since = self.held_since.filter(|_| self.queue.next_unsent().is_some());
+        let since = held_since.into_iter().chain(self.interrupted_since).min();
+        since.is_some_and(|since| self.alarm.is_due(cx, since + GIVEN_UP_MS))
     }
 
     /// Whether a request may block, and is not to be sent because the input has ended.
@@ -68,9 +79,7 @@ impl Session {
 
     /// The start of a step after the input has ended.
     pub(super) fn give_up_held_requests(&mut self, cx: &Context) {
-        if self.held_since.is_some_and(|since| cx.now.since(since) >= GIVEN_UP_MS)
-            && self.queue.next_unsent().is_some()
-        {
+        if self.has_waited_too_long(cx) {
             self.halt_if_input_ended(cx);
         }
     }
@@ -93,7 +102,10 @@ impl Session {
                 link.retire(cx);
             }
         }
-        if self.backoff.is_active(cx.now) || cx.topology.masters().is_empty() {
+        if self.has_waited_too_long(cx)
+            || self.backoff.is_active(cx.now)
+            || cx.topology.masters().is_empty()
+        {
             self.halt_if_input_ended(cx);
         }
         if self.halted.is_some() {

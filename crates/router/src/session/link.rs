@@ -1,6 +1,6 @@
 //! A session's connections to nodes: which one a request takes, and when one is given up.
 
-use super::ending::End;
+use super::ending::{End, Halt};
 use super::lease::{Lease, Offer};
 use super::resume::Broken;
 use super::setup::{Gate, Setup};
@@ -378,8 +378,11 @@ impl Session {
             self.disconnect("the node's connection was lost in the middle of a reply");
         }
         // A blocking command that has its reply lets the rest of the pipeline run.
-        if link.end.is_none() || !link.is_idle() {
-            self.halt_if_input_ended(cx);
+        match link.end {
+            None => self.halt_if_input_ended(cx),
+            Some(_) if link.is_idle() => {}
+            Some(_) if self.is_stopping => self.halt_if_input_ended(cx),
+            Some(_) => self.halt(cx, Halt::InputEnded),
         }
         self.forget_state_on(cx, &link);
     }

@@ -194,6 +194,8 @@ pub struct Session {
     backoff: send::Backoff,
     /// Since when requests have been held.
     held_since: Option<MonoMs>,
+    /// When the requests were sent that a failure or refusal has interrupted, until the first has its reply.
+    interrupted_since: Option<MonoMs>,
     sent_at: MonoMs,
     alarm: Alarm,
 
@@ -243,7 +245,7 @@ impl Session {
             }
         }
         if self.queue.is_empty() {
-            self.held_since = None;
+            (self.held_since, self.interrupted_since) = (None, None);
         }
         let reads_ahead = self.reads_ahead();
         for link in self.links.iter_mut().filter(|_| !self.is_tunnel) {

@@ -295,7 +295,7 @@ impl Session {
             self.state.writes.note_write();
         }
         if number == self.queue.numbers().start {
-            self.held_since = None;
+            (self.held_since, self.interrupted_since) = (None, None);
         }
         self.queue.set_status(number, Status::Answered);
         // At once, because the state decides how the next frame is read.

@@ -343,6 +343,7 @@ impl Session {
     pub(super) fn interrupt(&mut self, cx: &Context, number: usize, status: Status) {
         self.queue.set_status(number, status);
         self.pace = Pace::Draining;
+        self.interrupted_since.get_or_insert(self.sent_at);
         // A node had accepted this command, so the time for which it was held before that no longer counts.
         if self.queue[number].traits.may_block && cx.now.since(self.sent_at) > BACKOFF_MS_MAX {
             self.held_since = None;

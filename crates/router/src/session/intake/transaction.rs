@@ -184,6 +184,7 @@ impl Session {
         link.expected.drain(..span);
         link.lease.iter_mut().for_each(|lease| lease.received += len);
         (link.framer, link.is_watching, self.state.watch, self.held_since) = Default::default();
+        self.interrupted_since = None;
         for number in first..=last {
             self.queue[number].finish = Finish::Relay;
             self.queue.set_status(number, Status::Answered);
