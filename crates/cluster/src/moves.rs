@@ -542,6 +542,13 @@ impl Cluster {
         self.moves.meets(&[slot].into_iter().collect())
     }
 
+    /// Whether a slot is on its way from or to this node in one piece, or may still come back.
+    pub fn is_in_transit(&self, slot: u16) -> bool {
+        self.moves.incoming.values().any(|import| import.slots.contains(slot))
+            || self.withheld().any(|(slots, _)| slots.contains(slot))
+            || (self.sync.state.leads && self.keeps_keys(slot))
+    }
+
     /// Whether this node has given these slots away in this move.
     pub(crate) fn has_given(&self, id: &NodeId) -> bool {
         self.moves.outgoing.get(id).is_some_and(|move_| move_.given.is_some())

@@ -137,6 +137,21 @@ impl Routes {
         self.place(slot).is_some_and(|place| place.mine)
     }
 
+    /// Whether this node has a slot, and is not handing it over.
+    pub fn serves(&self, slot: u16) -> bool {
+        self.is_mine(slot) && !self.held.as_ref().is_some_and(|held| held.contains(slot))
+    }
+
+    /// Whether this node or its master has a slot.
+    pub fn is_of_shard(&self, slot: u16) -> bool {
+        self.place(slot).is_some_and(|place| place.mine || place.my_master)
+    }
+
+    /// Whether a slot is another shard's, and its keys are not coming here one by one.
+    pub fn is_foreign(&self, slot: u16) -> bool {
+        self.place(slot).is_some() && !self.is_of_shard(slot) && !self.importing.contains(&slot)
+    }
+
     /// Whether commands about this slot have to wait until it is known whose it is. Nobody waits while the
     /// cluster is down.
     #[inline]

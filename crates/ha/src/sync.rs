@@ -74,6 +74,7 @@ struct Published {
     appointment: Option<role::Appointment>,
     successors: Vec<Id>,
     limping: Vec<Id>,
+    follows_running_master: bool,
     copies: usize,
     has_stopped: bool,
     /// Its record is not that of the group or shard that it is meant for.
@@ -200,6 +201,11 @@ impl State {
     /// False for a replica that its master may have left behind: it has been removed, or would not hear of it.
     pub fn is_in_touch(&self) -> bool {
         lock(&self.sync.published).is_in_touch
+    }
+
+    /// See [`Agent::follows_running_master`](membership::Agent::follows_running_master).
+    pub fn follows_running_master(&self) -> bool {
+        lock(&self.sync.published).follows_running_master
     }
 
     /// This node's tenure, as replicas are told in their handshake.

@@ -328,6 +328,12 @@ impl StreamApplier {
                 }
                 return Next::Continue;
             }
+            if let Some(record) = ::replay::Roster::record_in(&args) {
+                if node.log.tenure() == self.tenure {
+                    node.replay.routers.apply(Some(::replay::Roster::decode(record)));
+                }
+                return Next::Continue;
+            }
             if let Some(round) = crate::digest_marker::round_in(&args) {
                 node.data_host().begin_digest(round);
             }

@@ -78,6 +78,8 @@ pub struct ClientInfo {
     pub via: Option<String>,
     /// Its router is believed about the client's address and ID.
     pub is_vouched_for: bool,
+    /// The ID by which its router has introduced itself, or else [`crate::replay::UNNAMED`].
+    pub router_id: u64,
     /// Our own address.
     pub laddr: String,
     /// File descriptor, for people only.
@@ -189,6 +191,7 @@ impl ClientInfo {
             addr,
             via: None,
             is_vouched_for: false,
+            router_id: crate::replay::UNNAMED,
             public_id: AtomicU64::new(id),
             laddr,
             fd,

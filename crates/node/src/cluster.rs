@@ -19,7 +19,7 @@ use cluster::{
 };
 use config::{ClusterEndpointType, Config};
 use ha::{Cause, DataPlane};
-use keyspace::{EventClass, StripeMask, key_hash_slot};
+use keyspace::{StripeMask, key_hash_slot};
 use replication::Whom;
 use role::{Endpoint, Input};
 use std::collections::BTreeMap;
@@ -102,7 +102,7 @@ impl ClusterSide {
         mono_us <= self.trusted_until.load(Ordering::Relaxed)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Cluster> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Cluster> {
         lock(self.machine.get().expect("only a node of a cluster is asked"))
     }
 
@@ -296,6 +296,7 @@ impl Node {
         let old = self.cluster.routes.swap(Some(Arc::clone(&routes)));
         self.cluster.slot_stats.note_routes(old.as_deref(), &routes);
         self.role().next_era();
+        old.iter().for_each(|old| self.follow_ownership(old, &routes));
         if old.is_some_and(|old| old.any_held()) {
             // Somebody may wait to hear where its slots are now.
             self.tell_workers(|| Message::Resume);
@@ -514,7 +515,7 @@ impl Node {
                 let mut gone = Vec::new();
                 more = held.stripe(stripe).remove_slot_step(db, slot, AT_ONCE, &mut gone);
                 for entry in &gone {
-                    self.log_removal(db, entry.key(), lazy, EventClass::GENERIC, "del");
+                    self.log_leftover(db, entry.key(), lazy);
                 }
                 drop(held);
                 self.free(gone, Vec::new());

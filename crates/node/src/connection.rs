@@ -65,6 +65,8 @@ pub enum HoldReason {
     KeyMigration,
     /// The process is at its hard limit, and buffers are giving way.
     Memory,
+    /// It counts clients, and a router has yet to bring its clients from the former master.
+    Routers,
 }
 
 /// What a blocked connection waits for.

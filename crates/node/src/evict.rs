@@ -301,7 +301,7 @@ impl Node {
         // The latest ones: a database may have become protected since the key was drawn.
         let settings = self.settings.load();
         let config = &settings.config;
-        if self.must_not_evict(config, now) || self.is_copy(&victim.key) {
+        if self.must_not_evict(config, now) || self.is_in_transit(&victim.key) {
             // Since the look before; under the lock it stays so.
             return 0;
         }
@@ -384,7 +384,7 @@ impl Pool {
             self.keys[stripe] =
                 held.stripe(stripe).sample(rule, count, &mut self.rng, &mut self.drawn) as u64;
             drop(held);
-            self.drawn.retain(|candidate| !node.is_copy(&candidate.key));
+            self.drawn.retain(|candidate| !node.is_in_transit(&candidate.key));
             if random && !self.drawn.is_empty() {
                 let at = self.rng.below(self.drawn.len() as u64) as usize;
                 let chosen = self.drawn.swap_remove(at);

@@ -144,7 +144,7 @@ impl Node {
             session.info.held.store(!is_put_off, Relaxed);
             return next;
         }
-        session.flush_slot = 0;
+        (session.flush_slot, session.own.next) = (0, None);
         if session.asking && session.multi.is_none() {
             // It counts for one command. Source: redis 7.0 `networking.c:resetClient`.
             session.asking = prepared.command.is_some_and(|command| command.spec.name == "asking");

@@ -92,11 +92,6 @@ fn select(node: &Node, session: &mut Session, db: Option<u64>) -> Result<(), Str
 }
 
 impl Node {
-    /// Whether a key is of a slot that is being copied here. It neither expires nor is evicted: that is its master's affair.
-    pub fn is_copy(&self, key: &[u8]) -> bool {
-        self.cluster.is_on() && self.moves.is_importing(keyspace::key_hash_slot(key))
-    }
-
     /// A database was emptied, whose stripes are held still: copies that lack keys must not replace their originals.
     #[cold]
     pub(crate) fn spoil_imports(&self) {

@@ -39,6 +39,7 @@ mod moves;
 mod node;
 mod notify;
 mod numbered;
+mod ownership;
 mod prepare;
 mod propagate;
 mod pubsub;

@@ -224,7 +224,7 @@ impl Node {
                 events.push(event(EventClass::GENERIC, "del"));
             }
             events.retain(|event| notify & event.class.0 != 0);
-            self.append_removal(key, &events, false, |record| {
+            self.append_removal(key, &events, |record| {
                 record.push_fields_removal(*db, key, fields)
             });
         }
@@ -264,29 +264,31 @@ impl Node {
     ) {
         let is_wanted = self.settings.load().notify & class.0 != 0;
         let event = is_wanted.then(|| KeyEvent::new(class, name, db, key));
-        // The server deletes a key by itself only when its slot has gone to another node.
-        let is_move = class == EventClass::GENERIC;
-        self.append_removal(key, event.as_slice(), is_move, |record| {
-            record.push_removal(db, key, lazy)
-        });
+        self.append_removal(key, event.as_slice(), |record| record.push_removal(db, key, lazy));
     }
 
-    /// Logs the removal that `push` adds to a record, and sends its invalidation and events.
-    fn append_removal(
-        &self,
-        key: &[u8],
-        events: &[KeyEvent],
-        is_move: bool,
-        push: impl FnOnce(&mut Record),
-    ) {
-        let notify = self.settings.load().notify;
+    /// The same for a key whose slot is another node's. The key lives on there, so nobody is told.
+    pub(crate) fn log_leftover(&self, db: usize, key: &[u8], lazy: bool) {
+        self.record_removal(key, &[], |record| record.push_removal(db, key, lazy));
+    }
+
+    /// Logs the removal that `push` adds to a record. The key's owner also sends the invalidation and the events.
+    fn append_removal(&self, key: &[u8], events: &[KeyEvent], push: impl FnOnce(&mut Record)) {
+        if !self.speaks_for(key) {
+            return self.record_removal(key, &[], push);
+        }
         let is_logged = !events.is_empty() && self.logs_events();
+        self.record_removal(key, if is_logged { events } else { &[] }, push);
+        self.key_went(key);
+        let notify = self.settings.load().notify;
+        self.publish_events(notify, events, is_logged, |_| false, 0, &mut Vec::new());
+    }
+
+    fn record_removal(&self, key: &[u8], events: &[KeyEvent], push: impl FnOnce(&mut Record)) {
         if self.records(false) {
             let mut record = Record::default();
             push(&mut record);
-            if is_logged {
-                self.log_events(notify, events, |_| is_move, &mut record);
-            }
+            self.log_events(self.settings.load().notify, events, |_| false, &mut record);
             backup::mark_removal(self);
             let parts = parts_of(&record.parts, &record.bytes);
             let end = match record.messages.is_empty() {
@@ -301,8 +303,6 @@ impl Node {
                 gate.stamps().raise(structures::hash::hash_bytes(key), end.stream_offset());
             }
         }
-        self.key_went(key);
-        self.publish_events(notify, events, is_logged, |_| is_move, 0, &mut Vec::new());
     }
 
     /// Appends the worker's record; returns the position after it, `None` if there was nothing. `command` is what ran

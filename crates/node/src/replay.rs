@@ -1,13 +1,15 @@
 //! Connects the crate [`::replay`] to commands, workers and connections.
 
 mod command;
+pub(crate) mod counts;
 mod feed;
 mod host;
+pub(crate) mod own;
 #[cfg(test)]
 mod tests;
 mod watch;
 
-pub use ::replay::{AUX, Flaw, Place, Replay, RouterMarks, SCRIPTS_AUX, fuzz};
+pub use ::replay::{AUX, Flaw, Place, Replay, RouterMarks, SCRIPTS_AUX, UNNAMED, fuzz};
 pub(crate) use ::replay::{
     Arrivals, MULTI, Numbering, Slip, TABLE_CAPA, is_record, plain_write, wrap,
 };

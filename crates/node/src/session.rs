@@ -151,6 +151,10 @@ pub struct Session {
     pub unread_in_router: u64,
     /// The running WATCH or CLIENT KILL came after `ROUTER MARK`.
     pub(crate) wants_marks: bool,
+    /// It keeps its router on the roster.
+    pub(crate) counts_for_router: bool,
+    /// What `ROUTER OWN` has said of the next command.
+    pub(crate) own: crate::replay::own::Own,
     /// It is a replica that has asked for the table of routers' sessions.
     pub(crate) lacks_table: bool,
     /// The password of a login that [`crate::Node::confirm_login`] has yet to check; empty before any login.
@@ -243,6 +247,8 @@ impl Session {
             numbering: None,
             unread_in_router: 0,
             wants_marks: false,
+            counts_for_router: false,
+            own: Default::default(),
             lacks_table: false,
             early_password: Some(Box::default()),
             greeted_with: None,

@@ -383,6 +383,15 @@ impl Node {
             return;
         }
         self.tracking.clear();
+        self.invalidate_all(own);
+    }
+
+    /// Tells every tracking connection to flush its cache. It needs no stripe, because the tables keep their keys.
+    pub(crate) fn flush_caches(&self) {
+        self.invalidate_all(&mut Own { id: 0, after: &mut Vec::new() });
+    }
+
+    fn invalidate_all(&self, own: &mut Own<'_>) {
         for client in self.clients.all() {
             if client.track().contains(Track::ON) {
                 self.send_invalidation(&client, What::All, own);

@@ -18,6 +18,7 @@ mod host;
 mod messages;
 mod numbering;
 mod record;
+mod routers;
 mod scripts;
 mod sessions;
 mod shares;
@@ -32,10 +33,11 @@ mod write;
 pub use host::{Client, Dismissal, Host};
 pub use messages::{Message, Place, Start, encode_event, wrap};
 pub use numbering::{Ending, Numbering, Slip, is_refusal};
+pub use routers::{Predecessor, Roster, Routers, UNNAMED, WAIT_MS};
 pub use scripts::{SCRIPTS_AUX, ScriptChange};
 pub use sessions::Resumed;
 pub use stream::{Arrivals, MULTI, is_record, plain_write};
-pub use watch::{WatchMark, has_changed};
+pub use watch::{ChangeIndex, WatchMark, has_changed};
 pub use write::{PendingReplies, Permit};
 
 use record::Record;
@@ -144,6 +146,10 @@ impl RouterMarks {
 /// See the module's documentation.
 #[derive(Default)]
 pub struct Replay {
+    /// The routers that have clients here, or had them on the former master.
+    pub routers: Routers,
+    /// What the log says of the keys whose watches are being restored.
+    pub changes: ChangeIndex,
     table: Mutex<Table>,
     /// These three mirror the table, so that a node without routers never takes its lock.
     is_in_use: AtomicBool,
@@ -198,6 +204,7 @@ impl Replay {
 
     /// Replaces the table with the one from a master's snapshot.
     pub fn install(&self, host: &impl Host, aux: Option<&[u8]>) {
+        self.routers.apply(None);
         let mut table = self.lock();
         table.clear();
         if let Some(image) = aux.and_then(|aux| aux.strip_prefix(b"\0")) {
@@ -210,6 +217,7 @@ impl Replay {
 
     /// Calls `mark`, and returns the value for [`AUX`] that matches the log at that moment. All stripes are held.
     pub fn copy_at<T>(&self, mark: impl FnOnce() -> T) -> (T, Option<Vec<u8>>) {
+        self.routers.owe_record();
         let table = self.lock();
         // The zero byte keeps file checkers from printing the value.
         (mark(), table.is_complete.then(|| [&[0], &table.image()[..]].concat()))
@@ -217,6 +225,7 @@ impl Replay {
 
     /// A replica without the table has continued from the backlog. It gets a copy before it can catch up. All stripes are held.
     pub fn send_table(&self, host: &impl Host) {
+        self.routers.owe_record();
         let mut table = self.lock();
         table.owes_image |= table.is_complete;
         if table.owes_image && !host.is_replica() && !host.is_paused() {
@@ -249,6 +258,15 @@ impl Replay {
     /// Runs `work` if a record that no router waits for may be logged now.
     fn if_writable(&self, host: &impl Host, work: impl FnOnce(&mut Table)) {
         host.if_writable(|| work(&mut self.lock()));
+    }
+
+    /// Logs the roster of routers, if it has changed and the log may grow. `home` is the ID of the router in this process.
+    pub fn log_routers(&self, host: &impl Host, home: u64) {
+        let (now, is_in_use) = (host.now(), self.is_in_use());
+        if self.routers.is_due(home, now, is_in_use) && host.is_sync() && host.log().wants_stream()
+        {
+            host.if_writable(|| self.routers.log(home, now, is_in_use, |it| _ = append(host, it)));
+        }
     }
 
     /// Whether the group keeps recent messages.
@@ -319,6 +337,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Applies arbitrary bytes as each kind of record, as a copy of the table and as a watch, for the fuzz target.
 #[doc(hidden)]
 pub fn fuzz(data: &[u8]) {
+    routers::fuzz(data);
     scripts::fuzz(data);
     watch::fuzz(data);
     let mut table = Table::default();

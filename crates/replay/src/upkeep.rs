@@ -18,6 +18,7 @@ const EXPIRED_MAX: usize = 4096;
 impl Replay {
     /// This node follows a master, and so cannot know who subscribes to keyspace events.
     pub fn note_following(&self) {
+        self.routers.follow();
         let mut table = self.lock();
         (table.ring.events_idle_secs, table.ring.events_ended_at) = (0, None);
         self.publish(&table);
@@ -25,6 +26,7 @@ impl Replay {
 
     /// Does what is due. It never waits for a stripe.
     pub fn tend(&self, host: &impl Host, now: MonoMs) {
+        self.changes.tend(now);
         let due = self.next_upkeep.load(Relaxed);
         if !(self.is_in_use() || host.is_shard())
             || now.0 < due

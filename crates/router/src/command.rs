@@ -116,6 +116,11 @@ impl Command {
         }
     }
 
+    /// Whether its reply counts or lists other clients. PUBLISH does too, but is no read.
+    pub fn counts_clients(&self) -> bool {
+        self.spec.name == "client|list" || self.spec.name.starts_with("pubsub|")
+    }
+
     pub fn publishes(&self) -> bool {
         matches!(self.spec.name, "publish" | "spublish")
     }

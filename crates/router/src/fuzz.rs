@@ -33,6 +33,7 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         topology,
         layout: crate::cluster::Layout::Agreed,
         failover_at: None,
+        owner_changes: 0,
         outages: Default::default(),
         stats: Default::default(),
         common: Default::default(),

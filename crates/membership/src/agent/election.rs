@@ -34,6 +34,8 @@ pub(super) struct Election {
     /// The last rival's ballot, and when it has had its time.
     rival: (Ballot, MonoMs),
     attempts: u32,
+    /// See [`Agent::follows_running_master`].
+    follows_running_master: bool,
 }
 
 impl Election {
@@ -46,6 +48,11 @@ impl Agent {
     /// Makes this member campaign at once, although the group has a master.
     pub fn choose(&mut self, now: MonoMs) {
         self.election.chosen_until = Some(now + CHOSEN_MS);
+    }
+
+    /// Whether the master that this node has last replaced was still running then, as in a switchover or after a fault of its disk.
+    pub fn follows_running_master(&self) -> bool {
+        self.election.follows_running_master
     }
 
     /// Whether a replica should stop acknowledging, so that the old master's log stops growing during an election.
@@ -286,8 +293,16 @@ impl Agent {
         let lost: Vec<&Member> =
             record.members.iter().filter(|member| self.is_lost(record, member)).collect();
         let best = self.best_remaining(record).cloned();
+        let is_running = |master: &Member| {
+            self.roster.get(&master.incarnation).is_some_and(|node| {
+                usable.contains(&master) || node.cannot_save || node.needs_successor
+            })
+        };
+        let was_running =
+            self.election.chosen_until.is_some() || record.master().is_some_and(is_running);
         // Below the minimum nothing is written, so absent members stay complete and are worth keeping.
         let keeps_all = usable.len() < record.minimum();
+        self.election.follows_running_master = was_running;
         if !self.proposer.claim(|member| keeps_all || usable.contains(&member))
             && !best.is_some_and(|best| {
                 self.proposer

@@ -175,7 +175,9 @@ fn login(
     let (node, now) = (cx.node, cx.worker.now);
     node.log_in(cx.session, (user, password), |session| {
         node.authenticate(now, session, user, password, command, context)
-    })
+    })?;
+    crate::replay::counts::note_arrival(node, cx.session);
+    Ok(())
 }
 
 /// HELLO [protover [AUTH username password] [SETNAME clientname]]
@@ -210,6 +212,7 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             at += 2;
         } else if args.is(at, "router") {
             cx.node.greet_router(&cx.session.info)?;
+            crate::replay::counts::note_arrival(cx.node, cx.session);
             at += 1;
         } else if args.is(at, "expect") && more == 1 {
             cx.node.confirm_identity(args.at(at + 1))?;

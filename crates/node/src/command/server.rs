@@ -434,6 +434,9 @@ impl Node {
         if session.info.is_router.load(Ordering::Relaxed) {
             self.replay.note_closed(&*session.info);
         }
+        if std::mem::take(&mut session.counts_for_router) {
+            self.replay.routers.leave(session.info.router_id);
+        }
         self.clients.remove(session.id());
         self.forget_client_memory(&session.info);
         self.note_link_lost(&session.info);

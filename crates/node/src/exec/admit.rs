@@ -1,7 +1,10 @@
 //! May a request run now? In the order in which Redis asks.
 
+use crate::access::denied_text;
 use crate::connection::HoldReason;
 use crate::registry::CommandRef;
+use crate::replay::counts;
+use crate::replay::own::{self, Excuse};
 use crate::{Node, Session, Worker};
 use acl::Context;
 use commands::{CommandError, Flags};
@@ -192,10 +195,15 @@ impl Node {
         if replica && may_replicate && session.is_carried {
             return Admission::Held(HoldReason::Forward);
         }
-        if self.in_sync().is_on()
-            && let Some(admission) = self.admit_in_sync_mode(session, command, args)
-        {
-            return admission;
+        if self.in_sync().is_on() {
+            if let Some(admission) = self.admit_in_sync_mode(session, command, args) {
+                return admission;
+            }
+            if (replica || self.replay.routers.may_hold() || !self.ha.sync_allows_reads())
+                && let Some(admission) = counts::admit(self, worker, session, command, args)
+            {
+                return admission;
+            }
         }
         if self.group_settings.is_on()
             && let Some(admission) = self.admit_with_group_settings(worker, session, command, args)
@@ -350,6 +358,14 @@ impl Node {
         args: &Args<'_>,
     ) -> Option<CommandError> {
         let denied = self.check_session(session, command, args).err()?;
+        match own::excuse(self, session, command) {
+            Excuse::None => {}
+            Excuse::Allowed => return None,
+            Excuse::Unlogged => {
+                let text = denied_text(denied, session.user.name(), command, args, false);
+                return Some(CommandError::quoting(&[b"NOPERM ", &text]));
+            }
+        }
         let context = if session.multi.is_some() { Context::Multi } else { Context::Toplevel };
         let text = self.note_denied(
             worker.now,

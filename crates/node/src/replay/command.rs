@@ -90,8 +90,10 @@ impl<'a> Call<'a> {
                 Ok(self.mark(&args.tail(2)))
             }
             _ if self.node.must_authenticate(self.session) => {
+                self.session.own.is_plain |= args.is(1, "plain");
                 Err(CommandError::new("NOAUTH Authentication required."))
             }
+            3 if args.is(1, "own") => self.own(number(2)?),
             3 if args.is(1, "open") => self.open(number(2)?),
             5 if args.is(1, "resume") => self.resume(number(2)?, number(3)?, number(4)?),
             3 if args.is(1, "inherit") => self.inherit(args.at(2)),
@@ -151,7 +153,8 @@ impl<'a> Call<'a> {
 
     /// `HELLO [connection]` answers the mode, the shard, this connection's name, whether the named one was closed on purpose, the
     /// lineage, and whether the group has flushed its scripts. That last element also shows that the node has MARK, WATCH, ID and INVALIDATE.
-    /// A group or shard adds its monotonic clock, which shows that LISTEN takes times, and whether the named connection was killed.
+    /// A group or shard adds its monotonic clock, which shows that LISTEN takes times, whether the named connection was killed,
+    /// and whether its counts of clients wait for the routers.
     fn hello(self, earlier: Option<&[u8]>) -> Result {
         let node = self.node;
         let run = run_name(node);
@@ -159,7 +162,7 @@ impl<'a> Call<'a> {
         let shard = node.cluster.is_on().then(|| node.drive_cluster(|bus, _| bus.my_shard()));
         let dismissal = earlier.and_then(|id| node.replay.dismissal(node, id));
         let has_clock = node.managed.is_on() || !node.cluster.is_on();
-        self.reply.array(6 + 2 * usize::from(has_clock));
+        self.reply.array(6 + 3 * usize::from(has_clock));
         self.reply.text(if node.in_sync().is_on() { "sync" } else { "async" });
         self.reply.text(shard.as_ref().map_or("", |shard| shard.as_str()));
         self.reply.text(&format!("{run}{}", self.session.id()));
@@ -169,6 +172,7 @@ impl<'a> Call<'a> {
         if has_clock {
             self.reply.integer(self.worker.now.mono().0 as i64);
             self.reply.integer((dismissal == Some(replay::Dismissal::Killed)).into());
+            self.reply.integer(node.in_sync().is_on().into());
         }
         Ok(Next::Continue)
     }
@@ -198,6 +202,13 @@ impl<'a> Call<'a> {
             node.kill_client(old);
         }
         self.reply.integer(matches!(claim, Some(Claim::Granted | Claim::Replaces(_))).into());
+        Ok(Next::Continue)
+    }
+
+    /// `OWN age-ms` marks the next command as the router's; see [`super::own`]. A node has accepted such a command so long ago.
+    fn own(self, age_ms: u64) -> Result {
+        self.session.own.next = Some(MonoMs(self.worker.now.mono().0.saturating_sub(age_ms)));
+        self.reply.ok();
         Ok(Next::Continue)
     }
 
@@ -381,8 +392,10 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// `PLAIN` ends the numbering of commands and messages, after the numbered messages that are on their way.
+    /// `PLAIN` ends the numbering of commands and messages, after the numbered messages that are on their way. It also ends the
+    /// trust in the connection's own commands.
     fn plain(mut self) -> Result {
+        self.session.own.is_plain = true;
         self.attach(0, 0);
         self.node.replay.stop_listening(&*self.session.info);
         crate::command::pubsub::take_pushes(self.node, self.session);

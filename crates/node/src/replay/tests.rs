@@ -263,3 +263,62 @@ fn a_replica_drops_the_table_when_it_may_have_missed_a_record() {
         assert_eq!(promote_and_resume(replica, 0).0, expected);
     }
 }
+
+/// A connection of the user `app`, who may run only EVALSHA, through a router with this ID.
+fn restricted(kit: &mut Kit, router_id: u64, is_vouched_for: bool) -> Session {
+    kit.line("acl setuser app on >pw ~* +evalsha");
+    let id = kit.node.clients.next_id();
+    let mut info = crate::ClientInfo::new(id, 0, String::new(), String::new(), 0, false, 0);
+    (info.router_id, info.is_vouched_for) = (router_id, is_vouched_for);
+    let mut session = kit.node.new_session(info.into());
+    kit.line_of(&mut session, "hello 2 router auth app pw");
+    session
+}
+
+fn is_allowed_as_own(kit: &mut Kit, session: &mut Session, age_ms: u64, line: &str) -> bool {
+    assert_eq!(kit.line_of(session, &format!("router own {age_ms}")), "+OK");
+    !kit.line_of(session, line).starts_with("-NOPERM")
+}
+
+#[test]
+fn only_a_trusted_router_works_beyond_its_clients_rights_and_nobody_is_blamed() {
+    for (router_id, is_vouched_for, is_tunnel, is_trusted) in [
+        (7, true, false, true),
+        (7, true, true, false),
+        (7, false, false, false),
+        (super::UNNAMED, true, false, false),
+    ] {
+        let mut kit = Kit::default();
+        let mut session = restricted(&mut kit, router_id, is_vouched_for);
+        if is_tunnel {
+            kit.line_of(&mut session, "router plain");
+        }
+        for line in ["select 1", "script load return", "xrevrange s + - count 1"] {
+            assert_eq!(is_allowed_as_own(&mut kit, &mut session, 0, line), is_trusted, "{line}");
+        }
+        kit.check(&[("acl log", "*0")]);
+        assert!(kit.line_of(&mut session, "select 2").starts_with("-NOPERM"), "it lasts for one");
+        assert!(!is_allowed_as_own(&mut kit, &mut session, 0, "get k"));
+        assert!(kit.line("acl log").starts_with("*2 "));
+    }
+}
+
+#[test]
+fn a_router_brings_no_flushed_script_back_for_a_user_who_could_not() {
+    let mut kit = Kit::default();
+    let mut session = restricted(&mut kit, 7, true);
+    kit.check(&[("script flush", "+OK")]);
+    kit.advance(1000);
+    assert!(!is_allowed_as_own(&mut kit, &mut session, 1001, "script load return"));
+    assert!(is_allowed_as_own(&mut kit, &mut session, 999, "script load return"));
+}
+
+#[test]
+fn a_new_shard_takes_the_scripts_and_their_flush() {
+    use replay::ScriptChange::{self, Flush, Load};
+    let mut kit = Kit::default();
+    let [kept, stale] = [b"return 1", b"return 2"].map(|source| scripting::sha1_hex(source));
+    kit.line("script load 'return 2'");
+    kit.node.adopt_scripts(&ScriptChange::encode([Flush, Load(b"return 1")]));
+    kit.check(&[(&format!("script exists {kept} {stale}"), "*2 :1 :0")]);
+}

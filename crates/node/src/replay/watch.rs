@@ -1,7 +1,7 @@
 //! Gives a router the marks of its client's watched keys, and restores a watch from them.
 
 use super::command::lineage;
-use crate::{Node, NodeCtx, Session, Worker};
+use crate::{Buffer, Mode, Node, NodeCtx, Session, Worker};
 use commands::{CommandError, Flags, Group, KeyFlags, keys_of};
 use keyspace::Keys;
 use replay::{Flaw, WatchMark};
@@ -38,15 +38,16 @@ pub(crate) fn mark(cx: &mut NodeCtx<'_, '_>, names: &Args<'_>) -> Result<(), Com
 pub(super) struct Watched<'a>(Vec<(WatchMark<'a>, &'a [u8])>);
 
 impl<'a> Watched<'a> {
-    /// Reads pairs of mark and key. The user must still be allowed to watch each key.
+    /// Reads pairs of mark and key. Unless the router is trusted, the user must still be allowed to watch each key.
     pub fn parse(node: &Node, session: &Session, pairs: &Args<'a>) -> Result<Self, CommandError> {
         let pair = |at: usize| {
             let (mark, key) = (WatchMark::parse(pairs.get(at)?)?, pairs.get(at + 1)?);
             let db = Some(mark.db as usize).filter(|db| *db < node.keyspace.databases())?;
             let watch = OwnedArgs::from_parts(&[&b"watch"[..], key]);
             let command = node.find_command(&watch.as_args())?;
-            node.check_client(&session.info, &session.user, db, command, &watch.as_args()).ok()?;
-            Some((mark, key))
+            let check =
+                node.check_client(&session.info, &session.user, db, command, &watch.as_args());
+            (check.is_ok() || super::own::is_trusted(session)).then_some((mark, key))
         };
         let pairs: Option<_> = (0..pairs.len()).step_by(2).map(pair).collect();
         pairs
@@ -89,7 +90,7 @@ impl<'a> Watched<'a> {
         }
         let bookmarks: Vec<_> = self.0.iter().map(|(mark, _)| mark.since).collect();
         let stream = node.log.read_after(&bookmarks).ok_or(GAP)?;
-        let since = node.log.bookmark(u64::MAX);
+        let (since, tenure) = (node.log.bookmark(u64::MAX), node.log.tenure());
         let names = self.0.iter().map(|(mark, key)| (mark.db as usize, *key));
         let flag =
             crate::command::transactions::add_watches(node, worker, session, &mut keys, names)?;
@@ -100,9 +101,16 @@ impl<'a> Watched<'a> {
         });
         // Later changes set the flag, so the search needs no stripe.
         drop(keys);
-        let stream = stream.iter().filter(|_| !node.replay.has_flaw(Flaw::NoWatchSearch));
-        let found =
-            replay::has_changed(&self.0, stream.map(|it| &**it), |args| written(node, args));
+        let (stream, written) =
+            (Vec::from_iter(stream.iter().map(|it| &**it)), |args: &Args<'_>| written(node, args));
+        let found = match worker.mode {
+            _ if node.replay.has_flaw(Flaw::NoWatchSearch) => Some(false),
+            Mode::EventLoop => replay::has_changed(&self.0, &stream, &written),
+            _ => {
+                let bytes_max = node.allowance(Buffer::Elastic, 0).min(SEARCH_BYTES_MAX) as usize;
+                node.replay.changes.has_changed(&self.0, &stream, &written, (tenure, bytes_max))
+            }
+        };
         if differs || found != Some(false) {
             flag.set();
             return found.map(|_| reply.array(0)).ok_or(GAP);

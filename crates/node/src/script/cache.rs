@@ -8,6 +8,7 @@ use replay::ScriptChange;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use stdx::MonoMs;
 
 /// What EVAL's scripts may take, even without a memory limit.
 const EVALUATED_BYTES_MAX: u64 = 32 << 20;
@@ -41,6 +42,7 @@ pub(super) struct Cache {
     pub(super) evicted_bytes: u64,
     /// The last SCRIPT FLUSH is in the group's log.
     pub(super) was_flushed_in_group: bool,
+    pub(super) flushed_at: Option<MonoMs>,
 }
 
 fn bytes_of(script: &Script) -> u64 {
@@ -120,9 +122,15 @@ impl Cache {
         self.evicted_bytes += bytes_of(&script);
     }
 
-    pub(super) fn clear(&mut self, was_flushed_in_group: bool) {
-        let Cache { evicted, evicted_bytes, .. } = *self;
-        *self = Cache { evicted, evicted_bytes, was_flushed_in_group, ..Cache::default() };
+    pub(super) fn clear(&mut self, was_flushed_in_group: bool, now: MonoMs) {
+        let (Cache { evicted, evicted_bytes, .. }, flushed_at) = (&*self, Some(now));
+        *self = Cache {
+            evicted: *evicted,
+            evicted_bytes: *evicted_bytes,
+            was_flushed_in_group,
+            flushed_at,
+            ..Cache::default()
+        };
     }
 
     /// The record that rebuilds the cache, unless it would be empty. Loaded and newer scripts are preferred.

@@ -3,18 +3,25 @@
 //! Invariant: a router gets no reply that shows a script before the members have that script. A script that replicas may lack is
 //! marked so, and logged at its next use. The cache's lock covers a change and its record, so their orders agree.
 
-use super::cache::Origin;
+use super::cache::{Cache, Origin};
 use super::run::cache_bytes_max;
 use super::{Script, Scripts};
 use crate::{Node, NodeCtx, lock};
+use keyspace::StripeMask;
 use replay::ScriptChange;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use stdx::MonoMs;
 
 impl Scripts {
     /// Whether a logged SCRIPT FLUSH has emptied this cache. A router then must not bring back what the cache lacks.
     pub(crate) fn was_flushed_in_group(&self) -> bool {
         lock(&self.cache).was_flushed_in_group
+    }
+
+    /// When this node last flushed the cache, or learned of a flush.
+    pub(crate) fn flushed_at(&self) -> Option<MonoMs> {
+        lock(&self.cache).flushed_at
     }
 
     /// Replicas may lack any script, so each is logged again at its next use.
@@ -23,14 +30,13 @@ impl Scripts {
     }
 
     /// Applies a master's record.
-    fn apply(&self, record: &[u8], bytes_max: u64) {
-        let mut cache = lock(&self.cache);
+    fn apply(&self, cache: &mut Cache, record: &[u8], bytes_max: u64, now: MonoMs) {
         for change in ScriptChange::decode(record) {
             let (source, origin) = match change {
                 ScriptChange::Load(source) => (source, Origin::Load),
                 ScriptChange::Eval(source) => (source, Origin::Eval),
                 ScriptChange::Flush => {
-                    cache.clear(true);
+                    cache.clear(true, now);
                     self.epoch.fetch_add(1, AcqRel);
                     continue;
                 }
@@ -57,7 +63,30 @@ impl Node {
 
     /// Applies a record from the master's stream or snapshot.
     pub fn apply_scripts(&self, record: &[u8]) {
-        self.scripts.apply(record, cache_bytes_max(self));
+        let (scripts, now) = (&self.scripts, self.now().mono());
+        scripts.apply(&mut lock(&scripts.cache), record, cache_bytes_max(self), now);
+    }
+
+    /// Takes the scripts of a shard whose slots are coming here. A shard without slots also takes its SCRIPT FLUSH, which clients
+    /// have sent only to the others. No stripe may be held.
+    pub fn adopt_scripts(&self, copy: &[u8]) {
+        let _held = self.keyspace.hold(StripeMask::of(0));
+        let (scripts, is_new) = (&self.scripts, !self.cluster.has_slots());
+        let mut cache = lock(&scripts.cache);
+        let is_news = |change: &ScriptChange<'_>| match change {
+            ScriptChange::Flush => is_new,
+            ScriptChange::Load(source) | ScriptChange::Eval(source) => {
+                is_new || cache.get(&scripting::sha1_hex(source)).is_none()
+            }
+        };
+        let changes = Vec::from_iter(ScriptChange::decode(copy).filter(is_news));
+        if !changes.is_empty() {
+            let record = ScriptChange::encode(changes);
+            scripts.apply(&mut cache, &record, cache_bytes_max(self), self.now().mono());
+            if self.logs_scripts() {
+                self.replay.log_scripts(self, &record);
+            }
+        }
     }
 
     /// A restarted replica has continued from the backlog. All stripes are held.
@@ -93,7 +122,7 @@ pub(super) fn share(cx: &mut NodeCtx<'_, '_>, script: &Arc<Script>) {
 pub(crate) fn flush(cx: &mut NodeCtx<'_, '_>) {
     let (node, is_logged) = (cx.node, cx.node.logs_scripts());
     let mut cache = lock(&node.scripts.cache);
-    cache.clear(is_logged);
+    cache.clear(is_logged, cx.worker.now.mono());
     node.scripts.epoch.fetch_add(1, AcqRel);
     if is_logged {
         node.replay.log_scripts(node, &ScriptChange::encode([ScriptChange::Flush]));
@@ -116,7 +145,8 @@ mod tests {
 
     fn copy_after(changes: &[ScriptChange<'_>]) -> Vec<u8> {
         let scripts = Scripts::default();
-        scripts.apply(&ScriptChange::encode(changes.iter().copied()), u64::MAX);
+        let record = ScriptChange::encode(changes.iter().copied());
+        scripts.apply(&mut lock(&scripts.cache), &record, u64::MAX, MonoMs(0));
         lock(&scripts.cache).copy().unwrap_or_default()
     }
 

@@ -15,7 +15,7 @@ mod store;
 
 pub(crate) use group::flush;
 pub(crate) use later::Later;
-pub(crate) use run::{EvalBy, Evaluator, Found, Recent, declared, eval, fcall, load};
+pub(crate) use run::{EvalBy, Evaluator, Found, Recent, declared, eval, fcall, load, mentions};
 pub(crate) use share::ScriptStart;
 pub use store::{Fate, Functions, RestorePolicy, Running, Script, ScriptMemory, Scripts};
 

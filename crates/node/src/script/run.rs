@@ -99,6 +99,18 @@ pub(crate) fn declared(node: &Node, command: &CommandSpec, args: &Args<'_>) -> O
     (!flags.compat).then_some(flags)
 }
 
+/// Whether a command runs a script or function whose source has this word, in any case.
+pub(crate) fn mentions(node: &Node, command: &CommandSpec, args: &Args<'_>, word: &str) -> bool {
+    let has =
+        |text: &[u8]| text.windows(word.len()).any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
+    match command.name {
+        "eval" | "eval_ro" => has(args.at(1)),
+        "evalsha" | "evalsha_ro" => node.scripts.get(args.at(1)).is_some_and(|it| has(&it.body)),
+        "fcall" | "fcall_ro" => node.function_sources().iter().any(|source| has(source)),
+        _ => false,
+    }
+}
+
 /// A worker's interpreter for scripts.
 pub(crate) struct Evaluator {
     engine: Engine,

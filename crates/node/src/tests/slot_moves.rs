@@ -174,3 +174,65 @@ fn what_people_order_and_see() {
     ]);
     assert!(kit.line("cluster migration status all").contains("$5 state $8 canceled"));
 }
+
+/// A node that announces every event, with a subscriber to all of them and a client that tracks all keys.
+fn watched_kit() -> (Kit, [crate::Session; 2]) {
+    let mut kit = kit(TWO);
+    kit.check(&[("config set notify-keyspace-events EA", "+OK")]);
+    let [mut listener, mut cache] = [(); 2].map(|()| kit.connect());
+    kit.line_of(&mut listener, "psubscribe __keyevent*");
+    kit.line_of(&mut cache, "hello 3");
+    kit.line_of(&mut cache, "client tracking on bcast");
+    (kit, [listener, cache])
+}
+
+/// What has been pushed since the last call, once due keys have had their chance to expire.
+fn pushes(kit: &mut Kit, after_ms: u64) -> String {
+    kit.advance(after_ms);
+    kit.node.expire_due(1_000_000, &mut || {});
+    let text = |message| match message {
+        crate::Message::Push { bytes, .. } => Some(readable(&bytes)),
+        crate::Message::PushAll { bytes, .. } => Some(readable(&bytes)),
+        _ => None,
+    };
+    Vec::from_iter(kit.messages().into_iter().filter_map(text)).join(" ")
+}
+
+#[test]
+fn a_held_key_expires_only_once_its_slot_has_stayed() {
+    let (mut kit, _clients) = watched_kit();
+    kit.check(&[("set bar 1 px 10", "+OK"), ("hsetex {bar}h px 10 fields 1 f v", ":1")]);
+    kit.line(&format!("cluster syncslots hold {MOVE} {THEM} 5000 5100"));
+    pushes(&mut kit, 0);
+    assert_eq!((pushes(&mut kit, 100), kit.node.keyspace.key_count()), (String::new(), 2));
+    kit.check(&[(&format!("cluster syncslots end {MOVE}"), "+OK")]);
+    let told = pushes(&mut kit, 1000);
+    assert!(told.contains(":expired $3 bar") && told.contains(":hexpired"), "{told}");
+}
+
+#[test]
+fn copies_and_leftovers_raise_no_event_and_no_invalidation() {
+    let (mut kit, _clients) = watched_kit();
+    let mut worker = Worker::new(&kit.node, 0, 1);
+    let (mut applier, mut bytes) = (ImportApplier::new(&kit.node, &worker), Vec::new());
+    let soon = (kit.node.host.now().unix().0 + 10).to_string();
+    // These keys are the other node's.
+    resp::encode_command(&mut bytes, &["MSET", "foo", "1", "{foo}2", "2", "{foo}3", "3"]);
+    resp::encode_command(&mut bytes, &["PEXPIREAT", "foo", &soon]);
+    for (remove, left) in [("ping", 2), ("trimslots ranges 1 12182 12182", 0), ("", 0)] {
+        applier.feed(&kit.node, &mut worker, &bytes).expect("fine");
+        match remove {
+            "" => kit.node.slots_lost(&[12182], true, &mut || {}),
+            line => _ = kit.line(line),
+        }
+        assert_eq!((pushes(&mut kit, 100), kit.node.keyspace.key_count()), (String::new(), left));
+    }
+}
+
+#[test]
+fn a_node_that_loses_a_slot_flushes_its_clients_caches() {
+    let (mut kit, _clients) = watched_kit();
+    kit.line(&format!("cluster setslot 5061 node {THEM}"));
+    tick(&mut kit);
+    assert_eq!(pushes(&mut kit, 0), ">2 $10 invalidate _");
+}

@@ -4,9 +4,11 @@ use super::scan::{Purpose, Scan};
 use super::sweep::{Goal, Sweeper};
 use super::transaction::{self, Placement};
 use super::{Part, Plan, SKIPPED, SYNTAX, Scope, UNCONFINED, admin, global, info};
+use crate::command::Command;
 use crate::frame::{self, map_strings};
 use commands::numbered::KeyNames;
 use keyspace::Database;
+use resp::OwnedArgs;
 use std::collections::BTreeSet;
 
 const UNUSED_KEY: &str = "permission-check-of-redoubt-router";
@@ -57,6 +59,14 @@ pub enum Merge {
     /// The other shards' part of the INFO commands in a transaction.
     InfoInTransaction(transaction::Infos),
     Admin(admin::Merger),
+    /// A count of clients on all masters. Clients move when the owners of slots change, so it is then taken again.
+    Recount {
+        merge: Box<Merge>,
+        /// [`Scope::owner_changes`] when it was planned.
+        owner_changes: u64,
+        command: &'static Command,
+        args: OwnedArgs,
+    },
 }
 
 pub enum Merged {
@@ -84,6 +94,13 @@ impl Merge {
     ) -> Merged {
         if let Merge::InfoInTransaction(infos) = &self {
             return infos.merge(scope, &replies).map_or(Merged::Unknown, Merged::Reply);
+        }
+        if let Merge::Recount { merge, owner_changes, command, args } = self {
+            let is_stale = owner_changes != scope.owner_changes;
+            return match is_stale.then(|| super::count(scope, command, &args.as_args())).flatten() {
+                Some(plan) => Merged::Continue(plan),
+                None => merge.apply(scope, replies, is_write, random),
+            };
         }
         let skipped = replies.extract_if(1.., |reply| reply == SKIPPED).count();
         if let Merge::Info { missing } = &mut self {
@@ -179,6 +196,7 @@ impl Merge {
             | Merge::Kill
             | Merge::Sweep(_)
             | Merge::InfoInTransaction(_)
+            | Merge::Recount { .. }
             | Merge::Transaction(_) => out = replies.swap_remove(0),
             Merge::Strip(names) => names.strip(database, &replies[0], &mut out),
             Merge::Confined(_) => KeyNames::Shallow.strip(database, &replies[0], &mut out),

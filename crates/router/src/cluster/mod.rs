@@ -50,6 +50,8 @@ pub struct Scope<'a> {
     pub allows_unconfined_scripts: bool,
     /// The nodes are those of `redoubt node --shards`.
     pub has_shards: bool,
+    /// How often the owners of slots have changed.
+    pub owner_changes: u64,
 }
 
 /// Commands for one node.
@@ -131,6 +133,19 @@ pub fn check(database: Database, command: &Command, args: &Args<'_>) -> Result<(
         _ => return Ok(()),
     };
     Err(unsupported(&refused))
+}
+
+/// With shards, the plan for a command that [counts clients](Command::counts_clients).
+pub fn count(scope: Scope<'_>, command: &'static Command, args: &Args<'_>) -> Option<Plan> {
+    if !scope.has_shards || !command.counts_clients() || scope.topology.masters().is_empty() {
+        return None;
+    }
+    let Plan { parts, merge } = match command.kind {
+        Kind::Global => global::plan(scope, command, args).ok()?,
+        _ => admin::plan(scope, command, args)?,
+    };
+    let (merge, owner_changes, args) = (Box::new(merge), scope.owner_changes, args.to_owned_args());
+    Some(Plan { parts, merge: Merge::Recount { merge, owner_changes, command, args } })
 }
 
 pub fn unsupported(what: &str) -> String {

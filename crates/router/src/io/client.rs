@@ -238,7 +238,7 @@ impl Client {
                     Ok(_) => self.session.receive(cx, at),
                     Err(error) => {
                         let other = match error.kind() {
-                            REROUTE => self.connect(cx, shared, &self.session.links[at]),
+                            REROUTE => self.connect(cx, shared, at),
                             _ => Err(error),
                         };
                         match other {
@@ -283,11 +283,11 @@ impl Client {
             is_kept
         });
         let mut outcome = Links::Matched;
-        while let Some(link) = self.session.links.get(self.nodes.len()) {
-            match self.connect(cx, shared, link) {
+        while let Some(&Link { id, .. }) = self.session.links.get(self.nodes.len()) {
+            match self.connect(cx, shared, self.nodes.len()) {
                 Ok(socket) => {
                     let is_open = socket.stream().channel().is_some_and(|it| it.is_established());
-                    self.nodes.push((link.id, socket));
+                    self.nodes.push((id, socket));
                     if is_open && self.session.confirm_link(cx, self.nodes.len() - 1) {
                         outcome = outcome.max(Links::Confirmed);
                     }
@@ -301,12 +301,14 @@ impl Client {
         outcome
     }
 
-    fn connect(&self, cx: &Context, shared: &mut Shared, link: &Link) -> io::Result<Socket> {
+    fn connect(&mut self, cx: &Context, shared: &mut Shared, at: usize) -> io::Result<Socket> {
+        let link = &mut self.session.links[at];
         let (registry, token) = (shared.poll.registry(), token(self.index, link.id));
         let socket = shared.upstream.connect(cx, registry, link.node, &self.peer, token)?;
         if shared.is_reserved(socket.stream()) {
             return Err(io::Error::new(ErrorKind::QuotaExceeded, "too many open files"));
         }
+        link.is_channel = socket.stream().channel().is_some();
         Ok(socket)
     }
 

@@ -1,6 +1,7 @@
 //! A thread that serves its share of the clients. The first one also accepts them, and logs what concerns all.
 
 mod moves;
+mod returns;
 
 use super::client::{self, Client, Next, Shared};
 use super::controls::{Admission, Controls};
@@ -44,6 +45,8 @@ pub struct Parts {
     pub loops: Arc<Loops>,
     pub common: Arc<Common>,
     pub descriptors: Descriptors,
+    /// By this the masters know the router, whichever of its loops speaks.
+    pub id: u64,
 }
 
 struct Entry {
@@ -76,11 +79,13 @@ pub struct EventLoop {
     open_files_max: u64,
     exit_at: Option<MonoMs>,
     moves: moves::Moves,
+    returns: returns::Returns,
 }
 
 impl EventLoop {
     pub fn new(parts: Parts, inbox: Inbox, listeners: Listeners) -> EventLoop {
-        let Parts { options, credentials, controls, discovery, loops, common, descriptors } = parts;
+        let Parts { options, credentials, controls, discovery, loops, common, descriptors, id } =
+            parts;
         let Inbox { index, poll, messages } = inbox;
         let waker = Arc::clone(&loops.all[index].waker);
         let selector = Selector::new(move || _ = waker.wake());
@@ -96,6 +101,7 @@ impl EventLoop {
                     Layout::Unknown
                 },
                 failover_at: None,
+                owner_changes: 0,
                 outages: Default::default(),
                 stats: Arc::clone(&loops.all[index].stats),
                 common,
@@ -108,6 +114,7 @@ impl EventLoop {
                     Arc::clone(&options),
                     credentials,
                     Arc::clone(&controls),
+                    id,
                 ),
                 descriptors: options.is_embedded.then_some(descriptors),
                 scratch: vec![0; READ_BYTES],
@@ -128,6 +135,7 @@ impl EventLoop {
             open_files_max: descriptors.0,
             exit_at: None,
             moves: Default::default(),
+            returns: Default::default(),
         }
     }
 
@@ -173,6 +181,7 @@ impl EventLoop {
             turns.drain(..requests).for_each(|index| self.turn(index));
             selector.flush();
             turns.drain(..).for_each(|index| self.turn(index));
+            self.advance_returns();
             self.cx.stats.buffered_bytes.set(self.buffered_bytes as u64);
             self.enforce_total();
             // The tick retries after an error.
@@ -223,6 +232,7 @@ impl EventLoop {
         if std::mem::take(&mut entry.client.session.wants_refresh) {
             self.discovery.refresh();
         }
+        self.returns.note(index, || entry.client.session.is_away(&self.cx));
         self.buffered_bytes -= entry.buffered_bytes;
         entry.buffered_bytes = entry.client.buffered_bytes();
         self.buffered_bytes += entry.buffered_bytes;
@@ -245,6 +255,7 @@ impl EventLoop {
 
     fn remove(&mut self, index: usize) -> Client {
         self.set_timer(index, None);
+        self.returns.note(index, || false);
         self.loops.all[self.index].clients.fetch_sub(1, Relaxed);
         let entry = self.clients.remove(index);
         self.buffered_bytes -= entry.buffered_bytes;
@@ -321,7 +332,7 @@ impl EventLoop {
         while let Ok(message) = self.messages.try_recv() {
             self.moves.note(&message);
             match message {
-                Message::Topology(topology) => self.set_topology(Arc::unwrap_or_clone(topology)),
+                Message::Topology(topology) => self.set_topology(topology),
                 Message::Layout(layout) => {
                     self.cx.layout = layout;
                     self.for_each_client(|_, _| {});
@@ -378,8 +389,8 @@ impl EventLoop {
         }
     }
 
-    fn set_topology(&mut self, topology: Topology) {
-        let old = std::mem::replace(&mut self.cx.topology, topology);
+    fn set_topology(&mut self, topology: Arc<Topology>) {
+        let old = std::mem::replace(&mut self.cx.topology, Topology::clone(&topology));
         let new = &self.cx.topology;
         if old.masters().iter().any(|master| !new.is_master(master.1)) {
             self.cx.failover_at = Some(self.cx.now);
@@ -388,6 +399,10 @@ impl EventLoop {
             self.report_change(&old, new);
         }
         let has_new_owners = !new.has_same_owners(&old);
+        if has_new_owners {
+            self.cx.owner_changes += 1;
+            self.begin_returns(topology);
+        }
         self.for_each_client(|client, cx| client.session.topology_changed(cx, has_new_owners));
     }
 
@@ -436,7 +451,7 @@ impl EventLoop {
         let (options, clients) = (&self.options, self.loops.clients());
         let maxclients =
             options.local_node.as_ref().map_or(options.maxclients, |it| it.maxclients());
-        let files_per_client = 1 + self.cx.topology.masters().len().max(1) as u64;
+        let files_per_client = 1 + self.shared.upstream.sockets_per_client(&self.cx);
         let by_files = match self.shared.is_reserved(&arrival.stream) {
             true => clients,
             false => self.open_files_max.saturating_sub(RESERVED_FILES) / files_per_client,

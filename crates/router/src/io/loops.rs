@@ -88,7 +88,7 @@ impl Loops {
         ))
     }
 
-    pub fn broadcast(&self, message: impl Fn() -> Message) {
+    pub fn broadcast(&self, mut message: impl FnMut() -> Message) {
         let mut count = lock(&self.broadcasts);
         *count += 1;
         self.all.iter().for_each(|peer| peer.send(message()));

@@ -54,8 +54,9 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
         let listeners = Listeners::open(&options, inboxes[0].poll.registry()).map_err(explain)?;
         let all = Arc::clone(&loops);
         let publish = move |topology| {
-            let topology = Arc::new(topology);
-            all.broadcast(|| Message::Topology(Arc::clone(&topology)));
+            // Only the loops may hold these, because the one that lets go last has a duty.
+            let mut shares = Vec::from_iter(std::iter::repeat_n(Arc::new(topology), all.all.len()));
+            all.broadcast(|| Message::Topology(shares.pop().expect("each loop has one")));
         };
         let discovery =
             discovery::start(&options, credentials.clone(), publish).map_err(explain)?;
@@ -76,12 +77,20 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
         log::notice("Ready to accept connections");
         let (controls, common) = (Arc::<Controls>::default(), Arc::default());
         controls.set_login(credentials.login.clone());
-        let parts = Parts { options, credentials, controls, discovery, loops, common, descriptors };
+        let id = options.local_node.as_ref().map_or_else(random_id, |node| node.router_id());
+        let parts = Parts { options, credentials, controls, discovery, loops, common, descriptors, id };
         spawn_loops(&parts, inboxes, listeners)?;
         let Parts { options, credentials, controls, discovery, loops, common, .. } = parts;
         Instance::current().set_ready();
         Ok(Router { options, credentials, controls, loops, discovery, endpoint, common })
     })
+}
+
+/// Never 0, which stands for a router without an ID.
+fn random_id() -> u64 {
+    let mut bytes = [0; 8];
+    os::sys::fill_random(&mut bytes);
+    u64::from_le_bytes(bytes).max(1)
 }
 
 /// The router ends with its last loop, or with the first that fails.
@@ -94,10 +103,12 @@ fn spawn_loops(parts: &Parts, inboxes: Vec<Inbox>, mut listeners: Listeners) -> 
             if parts.options.is_embedded {
                 os::memory::stop_counting_thread();
             }
+            let local_node = parts.options.local_node.clone();
             if let Err(error) = EventLoop::new(parts, inbox, listeners).run() {
                 log::warning(&format!("Cannot poll: {error}"));
                 runtime::end(1);
             } else if running.fetch_sub(1, Relaxed) == 1 {
+                local_node.inspect(|node| node.note_end());
                 runtime::end(0);
             }
         })?;

@@ -64,6 +64,10 @@ struct Outbound {
     handshake: Option<Handshake>,
     /// The login that the node has, if it is meant to have one.
     login: Option<Login>,
+    /// The node has the router's ID, and takes its reports.
+    is_introduced: bool,
+    /// [`Upstream::report_return`] waits for the handshake.
+    owes_report: bool,
     is_readable: bool,
     has_hung_up: bool,
     /// At the last tick, its node had answered on another trunk since this one became stale.
@@ -88,6 +92,7 @@ pub struct Upstream {
     pub credentials: Credentials,
     options: Arc<Options>,
     controls: Arc<Controls>,
+    router_id: u64,
     trunks: Slab<Outbound>,
     /// Each holds while the topology expects the same IDs at the address.
     shortcuts: BTreeMap<SocketAddr, (String, Shortcut)>,
@@ -110,6 +115,7 @@ impl Upstream {
         options: Arc<Options>,
         credentials: Credentials,
         controls: Arc<Controls>,
+        router_id: u64,
     ) -> Upstream {
         let (trunks, shortcuts, scratch) =
             (Slab::new(), BTreeMap::new(), vec![0; 4 * SCRATCH_BYTES]);
@@ -118,6 +124,7 @@ impl Upstream {
             credentials,
             options,
             controls,
+            router_id,
             trunks,
             shortcuts,
             scratch,
@@ -134,13 +141,7 @@ impl Upstream {
         client: &str,
         token: Token,
     ) -> io::Result<Socket> {
-        let ids = ids(cx, node);
-        let shortcut =
-            self.shortcuts.get(&node).filter(|known| known.0 == ids).map(|known| known.1);
-        let mut channel = match (shortcut, &self.options.local_node) {
-            _ if !self.options.channels || self.credentials.steering.source_at(node).is_some() => {
-                return self.dial(registry, node, token);
-            }
+        let mut channel = match (self.shortcut(cx, node), &self.options.local_node) {
             (Some(Shortcut::Sockets { until }), _) if cx.now < until => {
                 return self.dial(registry, node, token);
             }
@@ -149,10 +150,47 @@ impl Upstream {
                     local.accept(end, client, source, node)
                 })
             }
-            _ => self.trunk_to(cx.now, registry, node, ids)?.open(cx.now, client),
+            _ => self.trunk_to(cx, registry, node)?.trunk.open(cx.now, client),
         };
         channel.register(&self.selector, token.0);
         Ok(Socket::of_channel(channel))
+    }
+
+    fn shortcut(&self, cx: &Context, node: SocketAddr) -> Option<Shortcut> {
+        if !self.options.channels || self.credentials.steering.source_at(node).is_some() {
+            return Some(Shortcut::Sockets { until: MonoMs(u64::MAX) });
+        }
+        self.shortcuts.get(&node).filter(|known| known.0 == ids(cx, node)).map(|known| known.1)
+    }
+
+    /// How many sockets a client may need for its links. A master counts unless it is known to take channels.
+    pub fn sockets_per_client(&self, cx: &Context) -> u64 {
+        let is_machine = self.options.is_embedded || cx.settings.shape.has_shards();
+        let has_trunk =
+            |node| self.trunks.iter().any(|(_, it)| it.node == node && it.handshake.is_none());
+        let needs_socket = |node| match self.shortcut(cx, node) {
+            Some(shortcut) => matches!(shortcut, Shortcut::Sockets { .. }),
+            None => !is_machine && !has_trunk(node),
+        };
+        match cx.topology.masters() {
+            [] => u64::from(!(is_machine && self.options.channels)),
+            masters => masters.iter().filter(|master| needs_socket(master.1)).count() as u64,
+        }
+    }
+
+    /// Tells each master that this router's clients have returned. One that cannot be told waits for its time to run out.
+    pub fn report_return(&mut self, cx: &Context, registry: &Registry) {
+        for node in cx.topology.live_masters() {
+            match (self.shortcut(cx, node), &self.options.local_node) {
+                (Some(Shortcut::Sockets { until }), _) if cx.now < until => {}
+                (Some(Shortcut::InMemory(_)), Some(local)) => local.note_return(),
+                _ => match self.trunk_to(cx, registry, node) {
+                    Ok(outbound) if outbound.is_introduced => outbound.trunk.report_return(),
+                    Ok(outbound) => outbound.owes_report = true,
+                    Err(_) => {}
+                },
+            }
+        }
     }
 
     fn dial(&self, registry: &Registry, node: SocketAddr, token: Token) -> io::Result<Socket> {
@@ -174,11 +212,11 @@ impl Upstream {
 
     fn trunk_to(
         &mut self,
-        now: MonoMs,
+        cx: &Context,
         registry: &Registry,
         node: SocketAddr,
-        ids: String,
-    ) -> io::Result<&mut Trunk> {
+    ) -> io::Result<&mut Outbound> {
+        let (now, ids) = (cx.now, ids(cx, node));
         let is_usable = |it: &Outbound| it.node == node && it.ids == ids && !it.is_stale(now);
         let at = match self.trunks.iter().find(|(_, it)| is_usable(it)) {
             Some((at, _)) => at,
@@ -196,6 +234,8 @@ impl Upstream {
                     trunk: Trunk::for_router(&self.selector),
                     handshake: Some(Handshake { socket, request, reply: Buffer::default() }),
                     login: None,
+                    is_introduced: false,
+                    owes_report: false,
                     is_readable: false,
                     has_hung_up: false,
                     is_overtaken: false,
@@ -209,7 +249,7 @@ impl Upstream {
             trunk.log_in(words(&new));
             *sent = new;
         }
-        Ok(trunk)
+        Ok(&mut self.trunks[at])
     }
 
     /// Takes an event if it is a trunk's.
@@ -278,6 +318,7 @@ impl Upstream {
         let (stream, local) = (handshake.socket.into_stream(), self.options.local_node.as_ref());
         let shortcut = match (Welcome::parse(&handshake.reply), stream.tcp()) {
             (Some(welcome), Some(tcp)) if local.is_some_and(|it| it.run_id() == welcome.run_id) => {
+                local.filter(|_| outbound.owes_report).inspect(|it| it.note_return());
                 Shortcut::InMemory(tcp.local_addr()?)
             }
             (Some(welcome), _) => {
@@ -286,7 +327,12 @@ impl Upstream {
                 welcome.pool_bytes.into_iter().for_each(|bytes| {
                     outbound.trunk.agree_on_pools(bytes, super::memory::spare_bytes(&self.options))
                 });
-                outbound.trunk.start(now, stream, outbound.login.as_ref().map(words));
+                let id = welcome.knows_routers.then_some(self.router_id);
+                outbound.trunk.start(now, stream, id, outbound.login.as_ref().map(words));
+                outbound.is_introduced = id.is_some();
+                if outbound.is_introduced && outbound.owes_report {
+                    outbound.trunk.report_return();
+                }
                 return Ok(());
             }
             (None, _) => {
@@ -337,9 +383,7 @@ impl Upstream {
         });
         for node in Vec::from_iter(self.unreachable.keys().copied()) {
             // After an error the next tick tries again.
-            _ = self
-                .trunk_to(cx.now, registry, node, ids(cx, node))
-                .map(|trunk| trunk.probe(cx.now, 0));
+            _ = self.trunk_to(cx, registry, node).map(|it| it.trunk.probe(cx.now, 0));
         }
     }
 

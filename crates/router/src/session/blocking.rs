@@ -112,10 +112,10 @@ impl Blocking {
                 None if may_ask => {
                     let key = &*words[argument - ids.len()];
                     if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
-                        link.send_setup(Setup::Ignore, &frame::command(["ASKING"]));
+                        link.send_own(Setup::Ignore, &frame::command(["ASKING"]), 0);
                     }
                     let ask = frame::command([&b"XREVRANGE"[..], key, b"+", b"-", b"COUNT", b"1"]);
-                    link.send_setup(Setup::Replay(Step::LastId(argument)), &ask);
+                    link.send_own(Setup::Replay(Step::LastId(argument)), &ask, 0);
                 }
                 None if request.is_replay => {
                     return Err("XREAD cannot keep its place without the permission for XREVRANGE");
@@ -171,7 +171,7 @@ mod tests {
         let (mut link, xread) = (link(&context(&[1]), 1), encode("XREAD BLOCK 900 STREAMS s $"));
         queue.push(Traits::LOCAL, None, &xread, 1, Finish::Relay);
         assert_eq!(blocking.prepare(MonoMs(0), &mut link, &queue[0], &xread, false), Ok(None));
-        assert_eq!(sent(&mut link), ["XREVRANGE s + - COUNT 1"]);
+        assert_eq!(sent(&mut link), ["ROUTER OWN 0", "XREVRANGE s + - COUNT 1"]);
         queue[0].is_replay = true;
         assert!(blocking.prepare(MonoMs(400), &mut link, &queue[0], &xread, true).is_err());
         blocking.on_last_id(5, b"*1\r\n*2\r\n$3\r\n7-1\r\n*0\r\n");

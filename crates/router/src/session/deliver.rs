@@ -108,7 +108,7 @@ impl Session {
         }
         for link in self.links.iter_mut().filter(|_| self.state.watch.is_none()) {
             if std::mem::take(&mut link.is_watching) && cx.settings.shape.is_cluster() {
-                link.send_setup(Setup::Ignore, &frame::command(["UNWATCH"]));
+                link.send_own(Setup::Ignore, &frame::command(["UNWATCH"]), 0);
             }
         }
     }

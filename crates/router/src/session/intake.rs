@@ -216,6 +216,7 @@ impl Session {
                 uses_database: command.uses_database(),
                 kills: command.kills(),
                 names_clients: command.names_clients(args),
+                counts_clients: command.counts_clients(),
                 ..traits
             },
         }

@@ -61,6 +61,10 @@ pub struct Link {
     pub output: Buffer,
     /// The driver ends the connection's output once it has written this one.
     pub end: Option<End>,
+    /// The driver has given it a channel, so its node is Redoubt and may trust this router.
+    pub is_channel: bool,
+    /// Its node has been told that the client's bytes may pass through unread.
+    pub(super) is_plain: bool,
     pub(super) health: Health,
     /// When the node last sent something, or the health changed.
     pub(super) heard_at: MonoMs,
@@ -110,6 +114,8 @@ impl Link {
             input: Buffer::default(),
             output: Buffer::default(),
             end: None,
+            is_channel: false,
+            is_plain: false,
             health: Health::Connecting,
             heard_at: cx.now,
             expected: VecDeque::new(),

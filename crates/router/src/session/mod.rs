@@ -109,6 +109,8 @@ pub struct Context {
     pub layout: Layout,
     /// When a node last stopped being a master.
     pub failover_at: Option<MonoMs>,
+    /// How often the owners of slots have changed. All event loops count alike.
+    pub owner_changes: u64,
     pub outages: outage::Outages,
     pub stats: Arc<Stats>,
     pub common: Arc<Common>,
@@ -210,6 +212,8 @@ pub struct Session {
     scripts: scripts::Scripts,
     identity: identity::Identity,
     has_lost_link: bool,
+    /// See [`Session::begin_return`].
+    must_return: bool,
     /// The last one that it has complied with.
     stage: Option<Arc<topology::Stage>>,
 }
@@ -414,6 +418,7 @@ impl Session {
             protocol: self.state.protocol,
             allows_unconfined_scripts: cx.settings.allows_unconfined_scripts,
             has_shards: cx.settings.shape.has_shards(),
+            owner_changes: cx.owner_changes,
         }
     }
 }

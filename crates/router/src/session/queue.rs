@@ -29,6 +29,8 @@ pub struct Traits {
     pub kills: bool,
     /// See [`Command::names_clients`].
     pub names_clients: bool,
+    /// See [`Command::counts_clients`].
+    pub counts_clients: bool,
     /// CLIENT REPLY suppresses its reply.
     pub is_silent: bool,
 }
@@ -44,6 +46,7 @@ impl Traits {
         uses_database: false,
         kills: false,
         names_clients: false,
+        counts_clients: false,
         is_silent: false,
     };
 }

@@ -51,6 +51,8 @@ struct Entry {
     source: Box<[u8]>,
     /// The group has logged it. If the group lacks it after a SCRIPT FLUSH, it must stay away.
     is_logged: bool,
+    /// When a node last accepted or showed it. A SCRIPT FLUSH after that may have been meant for it.
+    seen_at: MonoMs,
 }
 
 /// A session's part.
@@ -80,7 +82,12 @@ impl Store {
         self.uses += 1;
         let Entry { rank, .. } = self.entries.entry(hash).or_insert_with(|| {
             self.bytes += source.len();
-            Entry { rank: Rank::default(), source: source.into(), is_logged: false }
+            Entry {
+                rank: Rank::default(),
+                source: source.into(),
+                is_logged: false,
+                seen_at: MonoMs(0),
+            }
         });
         *rank = Rank { is_named: is_named || rank.is_named, used: self.uses };
         while self.entries.len() > count_max || self.bytes > SOURCE_BYTES_MAX {
@@ -97,8 +104,20 @@ impl Store {
         Some(&self.entries.get(&parse_hash(hash)?)?.source)
     }
 
-    fn load_command(&self, hash: &Hash) -> Option<Vec<u8>> {
-        Some(frame::command([&b"SCRIPT"[..], b"LOAD", &self.entries.get(hash)?.source]))
+    /// Adds a source that a node has just accepted or shown.
+    fn learn(&mut self, now: MonoMs, source: &[u8], is_named: bool) -> Hash {
+        let hash = Sha1::digest(source).into();
+        self.note(hash, is_named, source, SOURCES_MAX);
+        self.entries.entry(hash).and_modify(|entry| entry.seen_at = now);
+        hash
+    }
+
+    /// Loads a script into a link's node, if the store has it.
+    fn load(&self, now: MonoMs, hash: &Hash, link: &mut Link, setup: Setup) {
+        if let Some(Entry { source, seen_at, .. }) = self.entries.get(hash) {
+            let load = frame::command([&b"SCRIPT"[..], b"LOAD", source]);
+            link.send_own(setup, &load, now.since(*seen_at));
+        }
     }
 }
 
@@ -132,7 +151,7 @@ fn parse_hash(text: &[u8]) -> Option<Hash> {
 /// Takes a shard's reply to SCRIPT SHOW.
 pub(super) fn on_source(cx: &Context, reply: &[u8]) {
     if let Some(source) = frame::string(reply).filter(|it| it.len() <= SOURCE_BYTES_MAX / 8) {
-        lock(&cx.common.scripts).note(Sha1::digest(source).into(), true, source, SOURCES_MAX);
+        lock(&cx.common.scripts).learn(cx.now, source, true);
     }
 }
 
@@ -270,12 +289,11 @@ impl Scripts {
             (self.hashes, *lock(&cx.common.scripts)) = Default::default();
         }
         let Some(source) = source_in(command, args) else { return };
-        let hash = Sha1::digest(source).into();
         let offer = links.first().and_then(|link| link.offer.as_ref());
         let is_logged =
             !cx.settings.shape.is_cluster() && offer.is_some_and(|it| it.keeps_state && it.is_sync);
         let mut sources = lock(&cx.common.scripts);
-        sources.note(hash, !is_eval, source, SOURCES_MAX);
+        let hash = sources.learn(cx.now, source, !is_eval);
         sources.entries.entry(hash).and_modify(|entry| entry.is_logged = is_logged);
         self.hashes.note(hash, !is_eval, &[], HASHES_MAX);
         // A shard that was skipped may have a link whose setup began before this script was known.
@@ -284,10 +302,7 @@ impl Scripts {
                 || (cx.settings.shape.is_cluster() && link.health == Health::Connecting)
         };
         for link in links.iter_mut().filter(may_lack) {
-            sources
-                .load_command(&hash)
-                .iter()
-                .for_each(|load| link.send_setup(Setup::Script, load));
+            sources.load(cx.now, &hash, link, Setup::Script);
         }
     }
 
@@ -316,7 +331,7 @@ impl Scripts {
                 asked.push(link.id);
                 for hash in unknown {
                     let show = frame::command([&b"SCRIPT"[..], b"SHOW", hash]);
-                    link.send_setup(Setup::ScriptSource, &show);
+                    link.send_own(Setup::ScriptSource, &show, 0);
                 }
             }
         }
@@ -357,11 +372,9 @@ impl Scripts {
                 return false;
             }
             for link in links {
-                match sources.load_command(&hash) {
-                    Some(load) if link.has_served && !needs_new_link => {
-                        link.send_setup(Setup::Script, &load)
-                    }
-                    _ => link.retire(cx),
+                match link.has_served && !needs_new_link {
+                    true => sources.load(cx.now, &hash, link, Setup::Script),
+                    false => link.retire(cx),
                 }
             }
         }
@@ -374,10 +387,9 @@ impl Scripts {
     pub fn restore(&self, cx: &Context, link: &mut Link) {
         let sources = lock(&cx.common.scripts);
         for hash in self.hashes.entries.keys() {
-            let Some(load) = sources.load_command(hash) else { continue };
-            let setup =
-                if sources.entries[hash].is_logged { Setup::LoggedScript } else { Setup::Script };
-            link.send_setup(setup, &load);
+            let is_logged = sources.entries.get(hash).is_some_and(|entry| entry.is_logged);
+            let setup = if is_logged { Setup::LoggedScript } else { Setup::Script };
+            sources.load(cx.now, hash, link, setup);
         }
     }
 }
@@ -396,7 +408,7 @@ mod tests {
             scripts.note([n; 20], false, b"once", 8);
             assert!(scripts.entries.len() <= 8 && scripts.bytes == 4 * scripts.entries.len());
         }
-        assert!([0, 255].iter().all(|n| scripts.load_command(&[*n; 20]).is_some()));
+        assert!([0, 255].iter().all(|n| scripts.entries.contains_key(&[*n; 20])));
     }
 
     const HASH: &[u8] = b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
@@ -408,13 +420,14 @@ mod tests {
 
     #[test]
     fn a_new_link_gets_what_a_node_has_accepted_and_not_flushed() {
-        let cx = context(&[1]);
+        let mut cx = context(&[1]);
         let (mut scripts, mut link) = (Scripts::default(), link(&cx, 1));
         settle(&cx, &mut scripts, &["EVAL", "return 1", "0"], b":1\r\n");
         settle(&cx, &mut scripts, &["EVAL", "return 2", "0"], b"-NOPERM no\r\n");
         settle(&cx, &mut scripts, &["SCRIPT", "FLUSH"], b"-NOPERM no\r\n");
+        cx.now = cx.now + 70;
         scripts.restore(&cx, &mut link);
-        assert_eq!(sent(&mut link), ["SCRIPT LOAD return 1"]);
+        assert_eq!(sent(&mut link), ["ROUTER OWN 70", "SCRIPT LOAD return 1"]);
         settle(&cx, &mut Scripts::default(), &["SCRIPT", "FLUSH"], frame::OK);
         scripts.restore(&cx, &mut link);
         assert!(sent(&mut link).is_empty());
@@ -425,11 +438,13 @@ mod tests {
         let (cx, mut scripts) = (context(&[1, 2]), Scripts::default());
         let mut links = [link(&cx, 1), link(&cx, 2)];
         assert!(!scripts.search(&cx, &mut links, &[HASH], &mut Alarm::default()));
-        assert!(links.iter_mut().all(|link| sent(link)[0].starts_with("SCRIPT SHOW e0e1")));
+        assert!(links.iter_mut().all(|link| sent(link)[1].starts_with("SCRIPT SHOW e0e1")));
         on_source(&cx, b"$8\r\nreturn 1\r\n");
         for _ in 0..2 {
             assert!(scripts.provide(&cx, &mut links, HASH, Connection::default()));
         }
-        assert!(links.iter_mut().all(|link| sent(link) == ["SCRIPT LOAD return 1"]));
+        assert!(
+            links.iter_mut().all(|link| sent(link) == ["ROUTER OWN 0", "SCRIPT LOAD return 1"])
+        );
     }
 }

@@ -16,7 +16,7 @@ const BACKOFF_MS_MAX: u64 = 200;
 /// Failures that are further apart than this are separate incidents.
 const INCIDENT_MS: u64 = 1000;
 /// Where subscribers cannot resume, publishing waits this long after a failover, so that they reach the new master first. So do
-/// commands that name other clients.
+/// commands that name other clients, and those that count them unless the master itself waits for the routers.
 pub const RESUBSCRIBE_MS: u64 = 250;
 
 /// The pause before the next connection attempt or replay.
@@ -220,11 +220,13 @@ impl Session {
         if *self.layout(cx, number) == Layout::Unknown {
             return None;
         }
-        let after_failover =
-            cx.failover_at.filter(|_| match self.links[at].resumes_subscribers(cx) {
-                true => traits.names_clients,
-                false => traits.publishes || traits.names_clients,
-            });
+        let after_failover = cx.failover_at.filter(|_| {
+            let link = &self.links[at];
+            let counts =
+                traits.counts_clients || (traits.publishes && !link.resumes_subscribers(cx));
+            traits.names_clients
+                || (counts && !link.offer.as_ref().is_some_and(|it| it.awaits_routers))
+        });
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
         // A client's own later changes are confirmed after this request, so it cannot wait for any.
         if cx.common.precedence.is_in_use() && !self.state.subscriber.is_changing() {
@@ -284,7 +286,7 @@ impl Session {
         };
         let (request, link) = (&self.queue[number], &mut self.links[at]);
         if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
-            link.send_setup(Setup::Ignore, &frame::command(["ASKING"]));
+            link.send_own(Setup::Ignore, &frame::command(["ASKING"]), 0);
         }
         let sent = Sent { number: link.number(replies, traits.is_write), offset: link.output_end };
         link.write(changed.as_deref().unwrap_or(self.queue.bytes(number)));

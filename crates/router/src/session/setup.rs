@@ -7,7 +7,7 @@
 //! after it. They have no effect, and their replies count only if the setup succeeds, so a new client costs no extra exchange.
 
 use super::identity::NO_RECEIVER;
-use super::lease::Step;
+use super::lease::{self, Step};
 use super::link::{Expected, Health, Link, SETUP_MS};
 use super::{Context, Session, source};
 use crate::command::Kind;
@@ -57,7 +57,8 @@ pub enum Setup {
 #[derive(Default)]
 pub struct Gate {
     is_closed: bool,
-    waiting: Vec<(Setup, Vec<u8>)>,
+    /// Each with the age that [`Link::send_own`] has given it, if any.
+    waiting: Vec<(Setup, Vec<u8>, Option<u64>)>,
     /// The topology has IDs for the node, and they have not been compared yet.
     is_unidentified: bool,
     /// The node is known to be the expected Redoubt, so the gate never closes.
@@ -71,14 +72,27 @@ impl Gate {
 
     /// Drops the waiting commands of one kind.
     pub(super) fn cancel(&mut self, setup: Setup) {
-        self.waiting.retain(|(other, _)| *other != setup);
+        self.waiting.retain(|(other, ..)| *other != setup);
     }
 }
 
 impl Link {
     pub(super) fn send_setup(&mut self, setup: Setup, bytes: &[u8]) {
+        self.send_or_hold(setup, bytes, None);
+    }
+
+    /// Sends a command that the client's present user may not be allowed. A Redoubt node does not blame that user for it, and runs it
+    /// anyway for a router that it trusts. `age_ms` says how long ago a node has accepted what the command rests on.
+    pub(super) fn send_own(&mut self, setup: Setup, bytes: &[u8], age_ms: u64) {
+        self.send_or_hold(setup, bytes, Some(age_ms));
+    }
+
+    fn send_or_hold(&mut self, setup: Setup, bytes: &[u8], own_age_ms: Option<u64>) {
         if self.gate.is_closed {
-            return self.gate.waiting.push((setup, bytes.to_vec()));
+            return self.gate.waiting.push((setup, bytes.to_vec(), own_age_ms));
+        }
+        if let Some(age_ms) = own_age_ms.filter(|_| self.is_channel || self.offer.is_some()) {
+            self.send_setup(Setup::Ignore, &lease::command("OWN", &[age_ms]));
         }
         self.write(bytes);
         self.needs_header = true;
@@ -112,7 +126,7 @@ impl Link {
                 } else {
                     ["INFO", "server"]
                 };
-                gate.waiting.insert(0, (Setup::Identify, frame::command(words)));
+                gate.waiting.insert(0, (Setup::Identify, frame::command(words), None));
             }
             _ => {}
         }
@@ -124,8 +138,8 @@ impl Link {
 
     fn open_gate(&mut self) {
         self.gate.is_closed = false;
-        for (setup, bytes) in std::mem::take(&mut self.gate.waiting) {
-            self.send_setup(setup, &bytes);
+        for (setup, bytes, own_age_ms) in std::mem::take(&mut self.gate.waiting) {
+            self.send_or_hold(setup, &bytes, own_age_ms);
         }
     }
 
@@ -165,7 +179,7 @@ impl Session {
     /// A new link has a channel whose handshake is complete. True if the session needs a step.
     pub fn confirm_link(&mut self, cx: &Context, at: usize) -> bool {
         let link = &mut self.links[at];
-        let is_simple = |(setup, _): &(Setup, _)| {
+        let is_simple = |(setup, ..): &(Setup, _, _)| {
             matches!(setup, Setup::Login | Setup::Restore | Setup::Verify)
         };
         // A request in flight cannot time out before its link does.
@@ -222,7 +236,7 @@ impl Session {
             );
         }
         for command in state.settings() {
-            link.send_setup(Setup::Restore, command);
+            link.send_own(Setup::Restore, command, 0);
         }
         if state.login.is_some() || state.protocol == Protocol::Resp3 {
             link.verify(state.protocol);
@@ -239,10 +253,10 @@ impl Session {
         self.identity.invalidate_redirected(self.state.cache(), &mut self.links[at]);
         let link = &mut self.links[at];
         if let Some(command) = &self.state.caching {
-            link.send_setup(Setup::Restore, command);
+            link.send_own(Setup::Restore, command, 0);
         }
         if self.state.transaction.is_some() {
-            link.send_setup(Setup::Restore, &frame::command(["MULTI"]));
+            link.send_own(Setup::Restore, &frame::command(["MULTI"]), 0);
         }
     }
 
@@ -264,7 +278,25 @@ impl Session {
                 is_complete &= self.link_to(cx, node).is_some();
             }
         }
+        if self.must_return && self.links.is_empty() {
+            is_complete &= self.link_for(cx, None).is_some() || !self.links.is_empty();
+        }
         self.needs_restore = !is_complete;
+    }
+
+    /// Makes a client that a former master has listed connect to a present one, even if it is idle. False if it has no need to.
+    pub fn begin_return(&mut self, cx: &Context) -> bool {
+        self.must_return = self.is_away(cx);
+        self.needs_restore |= self.must_return;
+        self.must_return
+    }
+
+    /// Whether the masters would leave the client or one of its subscriptions out of a count.
+    pub fn is_away(&self, cx: &Context) -> bool {
+        let was_listed = self.has_lost_link || self.links.iter().any(|link| link.has_served);
+        let lists = |link: &Link| link.has_served && cx.topology.is_master(link.node);
+        let is_there = || self.links.iter().any(lists) && self.state.subscriber.is_counted(cx);
+        was_listed && !(self.is_closed || self.input_ended_at.is_some() || is_there())
     }
 
     pub(super) fn on_setup_reply(&mut self, cx: &Context, at: usize, setup: Setup, reply: &[u8]) {
@@ -362,6 +394,7 @@ impl Session {
         {
             (link.health, link.has_served) = (Health::Serving, true);
             self.is_closed |= is_check;
+            self.must_return = false;
             // Only now is it certain that the node will queue these, and not run them.
             let transaction =
                 self.state.transaction.iter().filter(|_| !cx.settings.shape.is_cluster());

@@ -132,6 +132,25 @@ impl Subscriber {
         self.is_empty() || !self.own.has_unplaced
     }
 
+    /// Whether the present masters count every confirmed subscription.
+    pub fn is_counted(&self, cx: &Context) -> bool {
+        let is_settled = |feed: &Feed| feed.is_established() && !feed.is_restoring();
+        let is_in_place = |topic, name: &[u8], link: Option<u32>| {
+            link.and_then(|link| self.feed(link)).is_some_and(|feed| match topic {
+                Topic::Shard => cx.topology.owner(stdx::key_hash_slot(name)) == Some(feed.node),
+                _ => cx.topology.is_master(feed.node),
+            })
+        };
+        let is_followed = |node| self.feed_at(node).is_some() || !self.follows_shards(cx);
+        self.is_empty()
+            || (self.live_feeds().all(|it| is_settled(it) || !cx.topology.is_master(it.node))
+                && cx.topology.live_masters().all(is_followed)
+                && self
+                    .wanted
+                    .placements()
+                    .all(|(topic, name, link)| is_in_place(topic, name, link)))
+    }
+
     /// Whether the client may get messages over this link.
     pub fn uses(&self, link: u32) -> bool {
         !self.is_empty() && self.feed(link).is_some_and(|it| it.has_own || it.follows_shard())

@@ -43,7 +43,9 @@ impl Session {
                 self.await_link();
                 return false;
             };
-            if self.state.subscriber.end_positions() || link.lease.is_some() {
+            // The node must stop trusting the link, because the client can now send commands in the router's name.
+            let is_trusted = link.is_channel && !std::mem::replace(&mut link.is_plain, true);
+            if self.state.subscriber.end_positions() || link.lease.is_some() || is_trusted {
                 link.end_lease().into_iter().for_each(|lease| Pool::put(cx, lease));
                 link.send_setup(Setup::Ignore, &lease::command("PLAIN", &[]));
                 self.await_link();

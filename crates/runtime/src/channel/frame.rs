@@ -36,6 +36,10 @@ pub enum Frame<'a> {
     /// Asks for a sign of life, which any frame gives.
     Ping,
     Pong,
+    /// The router's ID, which all its trunks share. Only a node that knows routers gets this and the next.
+    Router(u64),
+    /// After a change of masters, the router has brought all its clients here.
+    Returned,
     /// The login that vouches for the addresses of later channels.
     Login {
         user: &'a [u8],
@@ -68,6 +72,8 @@ impl<'a> Frame<'a> {
             Frame::Close => put(b'C', &[]),
             Frame::Ping => put(b'?', &[]),
             Frame::Pong => put(b'!', &[]),
+            Frame::Router(id) => put(b'I', &[&id.to_le_bytes()]),
+            Frame::Returned => put(b'B', &[]),
             Frame::Login { user, password } => put(b'L', &[user, b"\0", password]),
         }
     }
@@ -95,6 +101,10 @@ impl<'a> Frame<'a> {
             (b'C', []) => Frame::Close,
             (b'?', []) => Frame::Ping,
             (b'!', []) => Frame::Pong,
+            (b'I', &[a, b, c, d, e, f, g, h]) => {
+                Frame::Router(u64::from_le_bytes([a, b, c, d, e, f, g, h]))
+            }
+            (b'B', []) => Frame::Returned,
             (b'L', _) => {
                 let at =
                     payload.iter().position(|byte| *byte == 0).ok_or("a login is malformed")?;

@@ -55,6 +55,12 @@ pub trait LocalNode: Send + Sync {
 
     /// What its channels in memory borrow from.
     fn pool(&self) -> &Arc<Pool>;
+    /// The ID by which the router in its process introduces itself to other nodes.
+    fn router_id(&self) -> u64;
+    /// Takes what [`Trunk::report_return`] would send.
+    fn note_return(&self);
+    /// The router has ended.
+    fn note_end(&self);
     /// Takes the node's end of a channel for `client`. It counts as a connection from `router` to `node`.
     fn accept(&self, channel: Channel, client: &str, router: SocketAddr, node: SocketAddr);
 }
@@ -157,7 +163,13 @@ impl Endpoint {
                 (self.has_input_ended, self.is_closed) = (true, frame == Frame::Close);
                 self.notify(if self.is_closed { Ready::Closed } else { Ready::Read }, caller);
             }
-            Frame::Open(_) | Frame::Login { .. } | Frame::Ping | Frame::Pong | Frame::Pool(_) => {
+            Frame::Open(_)
+            | Frame::Login { .. }
+            | Frame::Ping
+            | Frame::Pong
+            | Frame::Pool(_)
+            | Frame::Router(_)
+            | Frame::Returned => {
                 return Err("a frame is not meant for a channel");
             }
         }

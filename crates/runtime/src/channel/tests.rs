@@ -26,7 +26,12 @@ impl Pair {
         let (selector, now, mut trunks) = (Selector::new(|| {}), MonoMs(0), Vec::new());
         if has_trunk {
             let (mut near, far) = UnixStream::pair().unwrap();
-            let welcome = Welcome { run_id: "abc", shares_login: true, pool_bytes };
+            let welcome = Welcome {
+                run_id: "abc",
+                shares_login: true,
+                pool_bytes,
+                knows_routers: pool_bytes.is_some(),
+            };
             trunks.push(Trunk::for_router(&selector));
             trunks.push(Trunk::accept(&selector, now, Stream::Unix(far), welcome));
             selector.flush();
@@ -34,7 +39,7 @@ impl Pair {
             let count = near.read(&mut line).unwrap();
             assert_eq!(Welcome::parse(&line[..count]), Some(welcome));
             pool_bytes.into_iter().for_each(|bytes| trunks[0].agree_on_pools(bytes, bytes));
-            trunks[0].start(now, Stream::Unix(near), None);
+            trunks[0].start(now, Stream::Unix(near), None, None);
         }
         Pair { selector, trunks, now, pool }
     }

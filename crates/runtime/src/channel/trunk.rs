@@ -26,6 +26,10 @@ pub enum Arrival {
     Channel(Channel, String),
     /// The router's user and password.
     Login(Vec<u8>, Vec<u8>),
+    /// The router's ID.
+    Router(u64),
+    /// See [`Trunk::report_return`].
+    Returned,
 }
 
 #[derive(Default)]
@@ -226,10 +230,17 @@ impl Trunk {
         self.core.send(0, Frame::Pool(own_bytes as u32), &self.selector);
     }
 
-    /// The node has sent its welcome. The user and password also apply to the channels that wait.
-    pub fn start(&self, now: MonoMs, stream: Stream, login: Option<(&[u8], &[u8])>) {
+    /// The node has sent its welcome. The router's ID, user and password also apply to the channels that wait.
+    pub fn start(
+        &self,
+        now: MonoMs,
+        stream: Stream,
+        id: Option<u64>,
+        login: Option<(&[u8], &[u8])>,
+    ) {
         let mut first = Vec::new();
-        login.and_then(login_frame).into_iter().for_each(|frame| frame.encode(0, &mut first));
+        let frames = id.map(Frame::Router).into_iter().chain(login.and_then(login_frame));
+        frames.for_each(|frame| frame.encode(0, &mut first));
         self.begin(now, stream, first);
     }
 
@@ -243,6 +254,11 @@ impl Trunk {
     /// Replaces the user and password for later channels.
     pub fn log_in(&self, login: (&[u8], &[u8])) {
         login_frame(login).into_iter().for_each(|frame| self.core.send(0, frame, &self.selector));
+    }
+
+    /// Tells a node that has the router's ID that all clients have arrived after a change of masters.
+    pub fn report_return(&self) {
+        self.core.send(0, Frame::Returned, &self.selector);
     }
 
     /// Opens a channel for a client with this [printable](super::printable) address, and asks for a sign of life.
@@ -305,6 +321,10 @@ impl Trunk {
                 (Frame::Login { user, password }, _) if self.side == Side::Node => {
                     arrivals.push(Arrival::Login(user.into(), password.into()));
                 }
+                (Frame::Router(id), _) if self.side == Side::Node => {
+                    arrivals.push(Arrival::Router(id))
+                }
+                (Frame::Returned, _) if self.side == Side::Node => arrivals.push(Arrival::Returned),
                 (Frame::Open(client), None) if self.side == Side::Node => {
                     let endpoint = self.endpoint();
                     channels.insert(id, Arc::clone(&endpoint));

@@ -185,6 +185,19 @@ impl<'a> Link<'a> {
         }
     }
 
+    /// With shards, asks for state that the slots' clients depend on. Releases before 0.5.0 have none to give.
+    fn ask_shard(&mut self, word: &str) -> Result<Option<Vec<u8>>, String> {
+        if !self.node().managed().is_on() {
+            return Ok(None);
+        }
+        match self.ask(word, &[]) {
+            Ok(Value::Bulk(record)) => Ok(Some(record)),
+            Ok(_) => Err("unexpected reply from the source".into()),
+            Err(why) if why.starts_with("ERR syntax") => Ok(None),
+            Err(why) => Err(why),
+        }
+    }
+
     /// This node, and the ranges.
     fn particulars(&self, slots: &SlotSet) -> Vec<String> {
         let mut words = vec![self.machine(|machine, _| machine.myid()).to_string()];
@@ -281,6 +294,9 @@ impl<'a> Import<'a> {
         self.copy_snapshot()?;
         self.link.say("streaming");
         while self.take_log(true)?.lag > LAG_BYTES {}
+        if let Some(scripts) = self.link.ask_shard("SCRIPTS")? {
+            self.link.node().adopt_scripts(&scripts);
+        }
         self.let_replicas_catch_up()?;
         self.check_file()?;
         self.wait_for_agreement()?;
@@ -289,6 +305,9 @@ impl<'a> Import<'a> {
         // Clients wait for the end of this.
         while self.take_log(false)?.offset < last {}
         self.order_messages()?;
+        if let Some(routers) = self.link.ask_shard("ROUTERS")? {
+            self.link.node().expect_routers(Some(&routers));
+        }
         if self.link.node().in_sync().is_on() {
             self.hand_over_by_record()?
         } else {

@@ -18,6 +18,8 @@ pub struct Routed {
     pub addr: String,
     /// The router is believed about the client's address and ID.
     pub is_believed: bool,
+    /// The ID by which the router has introduced itself.
+    pub router_id: u64,
     /// How long its router may be silent before it gets no more elements.
     pub heartbeat_timeout_ms: u64,
     /// Reserves `addr`, if that is not the client's own.
@@ -75,11 +77,26 @@ impl LocalNode for Shared {
         self.node.settings().config.maxclients
     }
 
+    fn router_id(&self) -> u64 {
+        self.node.router_id()
+    }
+
+    fn note_return(&self) {
+        let _counting = os::memory::Counting::begin();
+        self.node.note_router_return(self.node.router_id());
+    }
+
+    fn note_end(&self) {
+        let _counting = os::memory::Counting::begin();
+        self.node.note_router_end();
+    }
+
     fn accept(&self, channel: Channel, client: &str, router: SocketAddr, node: SocketAddr) {
         if !self.instance.has_ended() {
             let routed = Routed {
                 addr: client.into(),
                 is_believed: true,
+                router_id: self.node.router_id(),
                 heartbeat_timeout_ms: u64::MAX,
                 alias: None,
             };

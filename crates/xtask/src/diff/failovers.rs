@@ -153,7 +153,10 @@ impl Run<'_> {
         self.denials.extend(denials(self.redis.client()?)?);
         for at in staying {
             for [user, object] in denials(self.group.data_node(at)?)?.difference(&self.denials) {
-                found.push(format!("mismatch in ACL LOG: it blames {user} for {object}"));
+                // While a group forms, a machine may log in before the other has learned its secret.
+                if !(user.starts_with("__member-") && object == "AUTH") {
+                    found.push(format!("mismatch in ACL LOG: it blames {user} for {object}"));
+                }
             }
         }
         found.iter().take(self.options.mismatches).for_each(|text| println!("\n{text}"));

@@ -34,6 +34,7 @@ impl SyncDriver {
             appointment: tenure.map(|(record, ballot)| appointment(record, ballot)),
             successors: self.agent.successors(),
             limping: self.agent.limping().to_vec(),
+            follows_running_master: self.agent.follows_running_master(),
             copies: self.agent.copies(),
             has_stopped: self.has_stopped && self.has_tried_to_save(),
             is_outsider: !self.has_joined || self.agent.is_displaced(),

@@ -208,7 +208,7 @@ fn show(reply: &mut Reply, one: &SlotMove) {
 }
 
 /// CLUSTER SYNCSLOTS COPY id target from to [from to ...] | READ id | HOLD id target from to [from to ...] |
-/// GIVE id | END id [FAILED] | SIZE id target from to [from to ...]
+/// GIVE id | END id [FAILED] | SIZE id target from to [from to ...] | RING id | SCRIPTS id | ROUTERS id
 pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if cx.in_exec {
         return Err(CommandError::new("ERR CLUSTER SYNCSLOTS is not allowed in transactions"));
@@ -234,6 +234,16 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             return Err(crate::exec::NOT_APPOINTED);
         }
         crate::replay::write_place(cx.reply, cx.node.replay.announce_place(cx.node));
+        return Ok(After::Done);
+    }
+    if args.len() == 4 && args.is(2, "scripts") {
+        cx.reply.bulk(&cx.node.copy_of_scripts().unwrap_or_default());
+        return Ok(After::Done);
+    }
+    if args.len() == 4 && args.is(2, "routers") {
+        let (node, now) = (cx.node, cx.worker.now.mono());
+        node.expect_routers(None);
+        cx.reply.bulk(&node.replay.routers.roster(node.router_id(), now).encode());
         return Ok(After::Done);
     }
     let failed = args.len() == 5 && args.is(4, "failed");

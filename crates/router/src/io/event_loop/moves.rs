@@ -63,7 +63,10 @@ impl EventLoop {
             (0, false) => loops.load.end_window(now_us, loops.total(|it| &it.requests), false),
             _ => {}
         }
-        if loops.load.active() != self.moves.active_seen && self.exit_at.is_none() {
+        if loops.load.active() != self.moves.active_seen
+            && self.exit_at.is_none()
+            && !self.returns.is_active()
+        {
             loops.if_up_to_date(self.moves.broadcasts_seen, || self.spread());
         }
     }

@@ -24,7 +24,8 @@ impl Session {
         }
         if self.state.transaction.is_none()
             && !self.state.is_resp2_subscriber()
-            && let Some(plan) = cluster::admin::plan(self.scope(cx), command, &args)
+            && let Some(plan) = cluster::count(self.scope(cx), command, &args)
+                .or_else(|| cluster::admin::plan(self.scope(cx), command, &args))
         {
             self.enqueue(traits, plan, None);
             return Ok(());

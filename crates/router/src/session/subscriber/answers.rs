@@ -172,6 +172,10 @@ impl Subscriber {
             Purpose::Missed if error.is_some_and(|it| !it.starts_with(b"-NOPERM")) => {
                 self.give_up_feed(cx, at)
             }
+            Purpose::Last => {
+                self.actions.push(Action::Retire(feed.link));
+                self.end_feed(cx, at, false);
+            }
             Purpose::Missed | Purpose::Attempt | Purpose::Fence => {}
         }
     }

@@ -54,6 +54,8 @@ pub enum Purpose {
         serial: u64,
     },
     Missed,
+    /// It follows the last message of a shard that has no slots left.
+    Last,
     /// It follows a SUNSUBSCRIBE on a cluster. The notice that a slot has left looks like that command's confirmation, so the real
     /// reply may still come before this one's.
     Fence,
@@ -135,6 +137,10 @@ impl Feed {
     /// Whether its node has accepted all that it was started with.
     pub fn is_established(&self) -> bool {
         self.has_accepted && !matches!(self.listening, Listening::Asked(_))
+    }
+
+    pub fn is_restoring(&self) -> bool {
+        self.questions.iter().any(|it| it.purpose == Purpose::Restore)
     }
 
     pub fn follows_shard(&self) -> bool {

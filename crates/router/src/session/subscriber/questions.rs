@@ -147,6 +147,16 @@ impl Subscriber {
                 feed_on(&self.feeds, &mut self.actions, Some(node));
             }
         }
+        // No count asks a drained shard, so the client's own subscriptions leave it as soon as it owes no message.
+        if self.follows_shards(cx) && self.hears_every_shard(cx) {
+            for feed in self.feeds.iter_mut().filter(|it| it.has_own && it.follows_shard()) {
+                if !(feed.has_ended || cx.topology.is_master(feed.node))
+                    && feed.questions.is_empty()
+                {
+                    feed.ask_ring(Purpose::Last, 0, Verb::Ping, &[]);
+                }
+            }
+        }
     }
 
     fn index_of(&self, link: Option<u32>) -> Option<usize> {

@@ -204,6 +204,17 @@ impl Wanted {
         }
     }
 
+    /// The confirmed names that no change is about to end, each with the link that has it.
+    pub fn placements(&self) -> impl Iterator<Item = (Topic, &[u8], Option<u32>)> {
+        TOPICS.into_iter().zip(&self.names).flat_map(|(topic, names)| {
+            let lasts = |it: &Entry| it.began.is_some() && it.unsubscribed_by <= self.confirmed;
+            names
+                .iter()
+                .filter(move |it| lasts(it.1))
+                .map(move |(name, it)| (topic, &name[..], it.link))
+        })
+    }
+
     /// Forgets what was sent on this link. True if that includes a confirmed name.
     pub fn unplace(&mut self, link: u32) -> bool {
         let mut had_names = false;

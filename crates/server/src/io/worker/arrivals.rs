@@ -131,7 +131,7 @@ impl EventLoop {
             ClientInfo::new(id, self.worker.index, peer_text, local, stream.fd(), is_unix, now);
         if let Some(routed) = &routed {
             info.via = Some(std::mem::replace(&mut info.addr, routed.addr.clone()));
-            info.is_vouched_for = routed.is_believed;
+            (info.is_vouched_for, info.router_id) = (routed.is_believed, routed.router_id);
         }
         let info = Arc::new(info);
         node.clients().add(&info);

@@ -35,7 +35,8 @@ impl EventLoop {
             && self.worker.settings.config.timeout == 0
             && self.watched.len() <= RESTING_CONNS_MAX
             && !self.watched.iter().filter_map(|at| self.conns.get(*at)).any(needs_watching);
-        self.next_housekeeping + if may_rest { REST_MS } else { 0 }
+        let round = self.next_housekeeping + if may_rest { REST_MS } else { 0 };
+        node.replay().routers.deadline().map_or(round, |until| until.0.min(round))
     }
 
     /// Has housekeeping look at a connection until it is at rest again.
@@ -52,6 +53,7 @@ impl EventLoop {
         if self.worker.next_timeout().is_some_and(|until| until <= now.unix()) {
             self.node().expire_waits(&mut self.worker, now.unix());
         }
+        self.shared.node.expire_router_wait(now.mono());
         if now.mono().0 < self.next_housekeeping {
             return;
         }
@@ -118,6 +120,7 @@ impl EventLoop {
         self.balance();
         self.tend_trunks();
         self.shared.node.replay().tend(&*self.shared.node, now.mono());
+        self.shared.node.tend_routers(now.mono());
         self.node().resume_migrations(&mut self.worker);
         self.shared.node.forget_flushed_scripts(&mut self.worker);
         self.parking.forget_flushed_scripts(&self.shared.node);

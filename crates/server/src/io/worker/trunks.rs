@@ -36,6 +36,7 @@ struct Inbound {
     router: Arc<ClientInfo>,
     peer: SocketAddr,
     heartbeat_timeout_ms: u64,
+    router_id: u64,
     /// It is checked for each new channel, so a change of users applies at once.
     login: (Vec<u8>, Vec<u8>),
     is_read_closed: bool,
@@ -159,13 +160,14 @@ impl EventLoop {
         }
         stream.deregister(self.poll.registry());
         let shares_login = node.access().is_machine() || node.cluster().is_on();
-        let welcome =
-            Welcome { run_id: node.run_id(), shares_login, pool_bytes: Some(pool_bytes(node)) };
+        let (run_id, pool_bytes) = (node.run_id(), Some(pool_bytes(node)));
+        let welcome = Welcome { run_id, shares_login, pool_bytes, knows_routers: true };
         self.add_trunk(Inbound {
             trunk: Trunk::accept(&self.trunks.selector, self.worker.now.mono(), stream, welcome),
             router,
             peer,
             heartbeat_timeout_ms: timeout_ms.into(),
+            router_id: node::replay::UNNAMED,
             login: (b"default".into(), Vec::new()),
             is_read_closed: false,
             _token: Arc::clone(&all.token),
@@ -221,10 +223,15 @@ impl EventLoop {
                     self.shared.node.note_router_login(&inbound.router, &user, &password);
                     inbound.login = (user, password);
                 }
+                Arrival::Router(id) => self.trunks.inbound[at].router_id = id,
+                Arrival::Returned => {
+                    self.shared.node.note_router_return(self.trunks.inbound[at].router_id)
+                }
             }
         }
         result.map(|has_more| has_more || is_read_closed).unwrap_or_else(|error| {
-            let Inbound { router, .. } = self.trunks.inbound.remove(at);
+            let Inbound { router, router_id, .. } = self.trunks.inbound.remove(at);
+            self.shared.node.replay().routers.hear(router_id, None);
             if error.kind() == ErrorKind::InvalidData {
                 let text = format!("Closing the trunk of the router {}: {error}", router.addr);
                 crate::log::write(crate::log::VERBOSE, &text);
@@ -234,10 +241,11 @@ impl EventLoop {
     }
 
     fn open_channel(&mut self, at: usize, channel: Channel, client: String) {
-        let Inbound { ref router, peer, heartbeat_timeout_ms, ref login, .. } =
+        let Inbound { ref router, peer, heartbeat_timeout_ms, router_id, ref login, .. } =
             self.trunks.inbound[at];
         let is_believed = self.shared.node.believes_router(router, &login.0, &login.1);
-        let mut routed = Routed { addr: client, is_believed, heartbeat_timeout_ms, alias: None };
+        let mut routed =
+            Routed { addr: client, is_believed, router_id, heartbeat_timeout_ms, alias: None };
         if !is_believed {
             routed.alias = self.shared.handover.aliases.take(peer.ip());
             routed.addr = addr::show(routed.alias.as_ref().map_or(peer, |alias| alias.1));
@@ -268,7 +276,8 @@ impl EventLoop {
         let (node, handover) = (&self.shared.node, &self.shared.handover);
         let is_full = node.clients().len() + handover.trunks.count()
             > self.worker.settings.config.maxclients as usize;
-        self.trunks.inbound.retain(|_, Inbound { trunk, .. }| {
+        self.trunks.inbound.retain(|_, Inbound { trunk, router_id, .. }| {
+            node.replay().routers.hear(*router_id, Some(trunk.heard_at()));
             let is_quiet = self.worker.now.mono().since(trunk.heard_at()) >= QUIET_MS;
             if is_quiet {
                 trunk.trim();

@@ -1,0 +1,68 @@
+//! `ROUTER OWN`: the next command is the router's own work, not its client's.
+//!
+//! A router restores what its client has set up, perhaps as another user, and loads the scripts that others have loaded.
+//!
+//! Invariants:
+//!
+//! 1. ACL LOG never blames the client for such a command.
+//! 2. The command runs without the client's permission only if it is in [`ALLOWED`], and the node trusts the router: the router may
+//!    vouch for its clients, and has never passed this client's bytes on unread.
+//! 3. That trust does not bring back a script that the router knows only from before a SCRIPT FLUSH.
+
+use crate::{CommandRef, Node, Session};
+use stdx::MonoMs;
+
+/// None of these changes data, and their replies stay in the router.
+const ALLOWED: [&str; 13] = [
+    "asking",
+    "client|caching",
+    "client|no-evict",
+    "client|no-touch",
+    "client|setinfo",
+    "client|setname",
+    "client|tracking",
+    "multi",
+    "script|load",
+    "script|show",
+    "select",
+    "unwatch",
+    "xrevrange",
+];
+
+/// A connection's state.
+#[derive(Default)]
+pub(crate) struct Own {
+    /// Present if the next command is the router's. That command rests on what a node has accepted at this time.
+    pub next: Option<MonoMs>,
+    /// The connection is or was a tunnel.
+    pub is_plain: bool,
+}
+
+/// What becomes of a command that the connection's user may not run.
+pub(crate) enum Excuse {
+    /// It is the client's.
+    None,
+    /// It is refused, and nobody is blamed.
+    Unlogged,
+    Allowed,
+}
+
+/// Routers of older releases have no ID. Their tunnels pass on any command, `ROUTER OWN` included, without a warning.
+pub(crate) fn is_trusted(session: &Session) -> bool {
+    session.info.is_vouched_for
+        && session.info.router_id != replay::UNNAMED
+        && !session.own.is_plain
+}
+
+#[cold]
+pub(crate) fn excuse(node: &Node, session: &Session, command: CommandRef) -> Excuse {
+    let name = command.spec.name;
+    match session.own.next.filter(|_| ALLOWED.contains(&name) && session.multi.is_none()) {
+        None => Excuse::None,
+        Some(seen) if name == "script|load" && node.scripts.flushed_at() >= Some(seen) => {
+            Excuse::Unlogged
+        }
+        Some(_) if is_trusted(session) => Excuse::Allowed,
+        Some(_) => Excuse::Unlogged,
+    }
+}
