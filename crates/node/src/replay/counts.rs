@@ -12,6 +12,8 @@ use resp::Args;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::MonoMs;
 
+const WAIT_RAN_OUT: &str = "Not every router has reported its return in time. Counts leave out the clients that are still on their way.";
+
 /// What a command's reply may count.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Counts {
@@ -109,6 +111,7 @@ impl Node {
     #[inline]
     pub fn expire_router_wait(&self, now: MonoMs) {
         if self.replay.routers.expire(now) {
+            self.host.log(2, WAIT_RAN_OUT);
             self.tell_workers(|| Message::Resume);
         }
     }
