@@ -233,9 +233,10 @@ def test_scripts_and_stream_positions_outlive_a_failover(world, over, kind):
     assert reader.read() == [[f"{TAG}stream".encode(), [[b"2-0", [b"new", b"entry"]]]]]
     assert evaluator.command("EVALSHA", hashlib.sha1(b"return 7").hexdigest(), 1, TAG) == 7
     call = f"EVALSHA {loaded} 1 {TAG}"
-    for count, connection in enumerate([queuer, loader, pooled]):
-        # Otherwise one connection would load it for all.
-        deployment.replica.cmd("SCRIPT", "FLUSH")
+    for count, connection in enumerate([loader, queuer, pooled]):
+        # The loader's script has returned with its connection. Each of the others has to load it at its first use.
+        if connection is not loader:
+            deployment.replica.cmd("SCRIPT", "FLUSH")
         lines = [call] if connection is pooled else ["MULTI", f"INCR {TAG}", call, "EXEC"]
         assert pipeline(connection, *lines)[-1] in (5, [2 * count + 1, 2 * count + 2])
 
