@@ -117,14 +117,18 @@ def test_a_resize_brings_scripts_along_and_invents_no_event(world):
     listener = connect(group.machines[2], "PSUBSCRIBE __keyevent@0__:expired", "PSUBSCRIBE __keyevent@0__:del")
     cache = connect(group.machines[2], "HELLO 3", "CLIENT TRACKING ON BCAST PREFIX {")
 
+
+    def missing(command):
+        return {key for key, n in zip(keys, pipeline(admin, *map(command.format, keys)), strict=True) if not n}
+
     for shards in 2, 1:
         resize = start(group, "shards", shards, "--yes")
         lapsed = set()
         pipeline(admin, *(f"SET {key} 1 PX 700" for key in keys))
         while not resize.done():
             time.sleep(0.4)
-            lapsed |= {key for key, n in zip(keys, pipeline(admin, *(f"PEXPIRE {it} 700" for it in keys))) if not n}
-        lapsed |= {key for key, n in zip(keys, pipeline(admin, *(f"PERSIST {it}" for it in keys))) if not n}
+            lapsed |= missing("PEXPIRE {} 700")
+        lapsed |= missing("PERSIST {}")
         resize.result()
         assert sorted(payloads(listener)) == sorted(lapsed)
         assert all(isinstance(app.command("EVALSHA", kept, 1, f"n{n}"), int) for n in range(20))

@@ -2,6 +2,7 @@
 
 import random
 import socket
+import time
 
 import pytest
 
@@ -25,6 +26,15 @@ def read_until(connection, last):
     return list(iter(connection.read, last))
 
 
+def has_stopped_receiving(connection):
+    def unread():
+        return len(connection.socket.recv(1 << 25, socket.MSG_PEEK))
+
+    before = unread()
+    time.sleep(0.3)
+    return unread() == before
+
+
 @pytest.mark.parametrize("shape", ["three", "shards"])
 def test_a_change_takes_effect_however_much_is_unread(world, shape):
     machine = Group(world, shape, *CALM, shards=2).start().machines[1]
@@ -40,6 +50,31 @@ def test_a_change_takes_effect_however_much_is_unread(world, shape):
         assert got[3150:] == [1] * len(between) + [[b"subscribe", new.encode(), 2]]
         assert subscriber.command("RESET") == b"RESET"
         wait_until(lambda: publisher.command("PUBLISH", "loud", "x") == 0, "the subscriber has left")
+
+
+@pytest.mark.parametrize("shape", ["three", "shards"])
+def test_a_first_subscription_takes_effect_behind_requests_that_unread_replies_hold_up(world, shape):
+    machine = Group(world, shape, *CALM, shards=2).start().machines[1]
+    publisher = connect(machine)
+    publisher.command("SET", "large", LARGE)
+    for protocol in 2, 3:
+        channel, subscriber = f"first{protocol}", connect(machine, f"HELLO {protocol}")
+        send(subscriber, *["GET large"] * 200)
+        wait_until(lambda it=subscriber: has_stopped_receiving(it), "the replies fill the socket")
+        send(subscriber, "PING", *["EXISTS large"] * 3000, f"SUBSCRIBE {channel}")
+        wait_until(lambda it=channel: publisher.command("PUBLISH", it, "x"), "the subscription counts")
+        got = read_until(subscriber, [b"message", channel.encode(), b"x"])
+        assert got == [LARGE.encode()] * 200 + [b"PONG"] + [1] * 3000 + [[b"subscribe", channel.encode(), 1]]
+
+
+def test_shard_channels_are_counted_in_the_order_asked(world):
+    machine = Group(world, "shards", *CALM, shards=2).start().machines[1]
+    names = [f"c{n}" for n in range(8)]
+    subscribers = [connect(machine, f"SSUBSCRIBE {name}") for count, name in enumerate(names) for _ in range(count)]
+    expected = [it for count, name in enumerate(names) for it in (name.encode(), count)]
+    assert connect(machine).command("PUBSUB", "SHARDNUMSUB", *names, *names) == expected * 2
+    assert connect(machine).command("PUBSUB", "SHARDNUMSUB") == []
+    assert len(subscribers) == sum(expected[1::2])
 
 
 @pytest.mark.parametrize("limit", ["pubsub 8mb 0 0", "pubsub 0 4mb 1"])
@@ -79,9 +114,11 @@ def test_a_pipeline_of_changes_gets_the_replies_of_one_server(world, over, kind)
     user = "user app on >pw ~* &a &b &c +@all -punsubscribe"
     router = over(world, kind=kind, lines=[user]).router
     single = world.server(kind, user)
+    verbs = "SUBSCRIBE", "UNSUBSCRIBE", "SSUBSCRIBE"
     commands = [
-        *(f"{verb} {names}" for verb in ("SUBSCRIBE", "UNSUBSCRIBE", "SSUBSCRIBE") for names in ("a", "b c", "a secret")),
-        *("SUNSUBSCRIBE a", "SUNSUBSCRIBE b c", "PSUBSCRIBE a", "PUNSUBSCRIBE a", "SUBSCRIBE", "PING", "PING x", "GET k"),
+        *(f"{verb} {names}" for verb in verbs for names in ("a", "b c", "a secret")),
+        *("SUNSUBSCRIBE a", "SUNSUBSCRIBE b c", "PSUBSCRIBE a", "PUNSUBSCRIBE a"),
+        *("SUBSCRIBE", "PING", "PING x", "GET k"),
     ]
     for seed in range(20):
         lines = [f"HELLO {2 + seed % 2} AUTH app pw", *random.Random(seed).choices(commands, k=40), "RESET", "QUIT"]

@@ -8,7 +8,7 @@ use crate::command::Command;
 use commands::numbered::KeyNames;
 use keyspace::Database;
 use resp::Args;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One slot of each master that holds keys of the selected database.
 pub fn shards(scope: Scope<'_>) -> Vec<u16> {
@@ -71,6 +71,9 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
             (everywhere().into_iter().map(|part| Part { needs_help, ..part }).collect(), Merge::Min)
         }
         "pubsub|channels" | "pubsub|shardchannels" => (everywhere(), Merge::Union),
+        "pubsub|shardnumsub" if scope.has_shards && words.len() > 2 => {
+            return Ok(count_at_owners(scope, &words));
+        }
         "pubsub|numpat" | "pubsub|numsub" | "pubsub|shardnumsub" => (everywhere(), Merge::Sum),
         _ => (everywhere(), Merge::First),
     };
@@ -81,6 +84,23 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         parts.iter_mut().skip(1).for_each(|part| part.is_optional = true);
     }
     Ok(Plan { parts, merge })
+}
+
+/// PUBSUB SHARDNUMSUB. A sum would count subscribers twice if they move between the answers of their former and their new shard.
+fn count_at_owners(scope: Scope<'_>, words: &[&[u8]]) -> Plan {
+    let (command, channels) = words.split_at(2);
+    let mut shards = BTreeMap::new();
+    for (at, channel) in channels.iter().enumerate() {
+        let slot = stdx::key_hash_slot(channel);
+        let (_, words, positions) = shards
+            .entry(scope.topology.owner(slot))
+            .or_insert_with(|| (slot, command.to_vec(), Vec::new()));
+        words.push(channel);
+        positions.extend([2 * at, 2 * at + 1]);
+    }
+    let part = |(slot, words, positions)| (Part::new(Some(slot), words), positions);
+    let (parts, positions) = shards.into_values().map(part).unzip();
+    Plan { parts, merge: Merge::Values(positions) }
 }
 
 /// Whether a cluster with `group-settings yes` applies this command on every node.

@@ -47,7 +47,7 @@ impl Session {
 
     /// Takes no further requests.
     pub fn stop(&mut self, now: MonoMs) {
-        self.input = Buffer::default();
+        (self.input, self.scout) = (Buffer::default(), None);
         self.is_stopping |= self.input_ended_at.is_none();
         self.end_input(now);
     }

@@ -109,7 +109,7 @@ impl Session {
             self.halt_if_input_ended(cx);
         }
         if self.halted.is_some() {
-            self.input = Buffer::default();
+            (self.input, self.scout) = (Buffer::default(), None);
             self.close_if_settled();
         }
         if self.queue.is_empty() && (self.is_starved || self.input.is_empty()) {

@@ -1,6 +1,7 @@
 //! Takes the client's commands from the input and queues requests for them.
 
 mod cluster;
+pub(super) mod scout;
 mod transaction;
 
 use super::queue::{Completion, Finish, Traits};
@@ -56,16 +57,20 @@ impl Session {
         self.is_starved = false;
         let (mut lookahead, window_bytes) = (resp::Decoder::new(), cx.window_bytes());
         while !input.is_empty() && !self.is_closed {
-            let is_subscriber = self.state.subscriber.is_active();
             let may_ignore_output = limits.authenticated && !self.is_tunnel;
-            let has_room = self.queue.has_room(window_bytes)
-                && (!self.is_congested() || (may_ignore_output && is_subscriber));
+            let may_change = may_ignore_output && self.nodes_need_login.is_some();
+            let is_held_up =
+                self.is_congested() && !(may_ignore_output && self.state.subscriber.is_active());
+            // Unread replies hold up neither a SUBSCRIBE nor the requests before it.
+            let is_urgent =
+                is_held_up && may_change && self.scout.get_or_insert_default().finds(&input);
+            self.has_waiting_change = is_urgent;
+            let has_room = self.queue.has_room(window_bytes) && (!is_held_up || is_urgent);
             // A change of subscriptions needs no room in the queue.
-            let is_known = self.nodes_need_login.is_some();
-            if !(has_room || (may_ignore_output && is_known && self.state.has_change_next(&input)))
-            {
+            if !(has_room || (may_change && self.state.has_change_next(&input))) {
                 break;
             }
+            let length = input.len();
             match decoder.decode(&input, &limits) {
                 Ok(Decoded::Request { consumed }) => {
                     let args = decoder.args(&input);
@@ -95,6 +100,7 @@ impl Session {
                     self.close_after(Traits::LOCAL, &frame::error_reply(format!("ERR {error}")))
                 }
             }
+            self.scout.take_if(|scout| !scout.keeps_ahead(length - input.len()));
         }
         (self.input, self.decoder) = (input, decoder);
     }

@@ -206,8 +206,9 @@ pub struct Session {
     broken: Vec<resume::Broken>,
     /// Until then a write waits for the reads before it, whose replies have been too large for the node to keep.
     holds_writes_until: MonoMs,
-    /// The input starts with a change of subscriptions, which waits for earlier replies.
+    /// The input has a change of subscriptions, which waits for earlier replies.
     has_waiting_change: bool,
+    scout: Option<Box<intake::scout::Scout>>,
     blocking: blocking::Blocking,
     scripts: scripts::Scripts,
     identity: identity::Identity,
@@ -379,7 +380,7 @@ impl Session {
     /// Frees the spare memory of an idle session.
     pub fn trim(&mut self) {
         if self.input.is_empty() {
-            self.decoder = resp::Decoder::new();
+            (self.decoder, self.scout) = (resp::Decoder::new(), None);
         }
         self.input.trim();
         self.output.trim();
