@@ -25,6 +25,7 @@ mod router;
 mod scrape;
 mod shapes;
 mod stalls;
+mod subscribers;
 mod survey;
 mod sync;
 mod sync_mode;
@@ -46,7 +47,7 @@ use crate::{e2e, paths, recipe};
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, replay, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, replay, subscribers, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -108,6 +109,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("sync-mode", sync_mode::run),
     ("router", router::run),
     ("replay", replay::run),
+    ("subscribers", subscribers::run),
     ("scrape", scrape::run),
     ("durability", durability::run),
     ("big-values", big_values::run),
@@ -195,9 +197,9 @@ pub fn run(options: &Options) -> Result<()> {
         .collect();
     // These do not time the filling of large data sets.
     if !setting.quick
-        && !chosen
-            .iter()
-            .all(|(name, _)| matches!(*name, "peers" | "sync-mode" | "router" | "replay"))
+        && !chosen.iter().all(|(name, _)| {
+            matches!(*name, "peers" | "sync-mode" | "router" | "replay" | "subscribers")
+        })
     {
         touch_memory()?;
     }
