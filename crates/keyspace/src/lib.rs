@@ -43,3 +43,4 @@ pub use stripe::{
     StripeMask, WatchFlag,
 };
 pub use structures::ExpireIndex;
+pub use structures::hash::BytesHasher;

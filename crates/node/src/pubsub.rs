@@ -7,12 +7,15 @@
 use crate::client::ClientInfo;
 use crate::lock;
 use crate::mailbox::{Mailbox, Message};
+use hashbrown::HashMap;
 use resp::{Protocol, Reply};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use structures::hash::BytesHasher;
 
 type Listeners = BTreeMap<u64, Arc<ClientInfo>>;
+type Table = HashMap<Vec<u8>, Listeners, BytesHasher>;
 
 /// What a subscription is to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,13 +30,13 @@ pub enum Topic {
 
 #[derive(Default)]
 struct Tables {
-    channels: BTreeMap<Vec<u8>, Listeners>,
-    patterns: BTreeMap<Vec<u8>, Listeners>,
-    shards: BTreeMap<Vec<u8>, Listeners>,
+    channels: Table,
+    patterns: Table,
+    shards: Table,
 }
 
 impl Tables {
-    fn of(&mut self, topic: Topic) -> &mut BTreeMap<Vec<u8>, Listeners> {
+    fn of(&mut self, topic: Topic) -> &mut Table {
         match topic {
             Topic::Channel => &mut self.channels,
             Topic::Pattern => &mut self.patterns,
@@ -197,6 +200,9 @@ impl PubSub {
         let was = listeners.remove(&client).is_some();
         if listeners.is_empty() {
             table.remove(name);
+            if table.len() * 8 < table.capacity() {
+                table.shrink_to(table.len() * 2);
+            }
         }
         self.count.store(tables.len(), Ordering::Release);
         was
@@ -285,12 +291,14 @@ impl PubSub {
         let tables = lock(&self.tables);
         let named = if shard { &tables.shards } else { &tables.channels };
         let direct = named.get(channel);
-        let matching: Vec<_> = if shard {
+        let mut matching: Vec<_> = if shard {
             Vec::new()
         } else {
             let fits = |pattern: &&Vec<u8>| stdx::glob_match(pattern, channel, false);
             tables.patterns.iter().filter(|(pattern, _)| fits(pattern)).collect()
         };
+        // The order in which a router's subscriber gets them again after a failover.
+        matching.sort_unstable_by_key(|(pattern, _)| *pattern);
         let mailbox = |worker: usize| node.mailboxes.get(worker);
         if matching.is_empty() {
             return direct
@@ -363,9 +371,10 @@ impl PubSub {
 
     /// Channels of a kind with listeners that match `pattern`.
     pub fn channels(&self, topic: Topic, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
-        let mut tables = lock(&self.tables);
-        let names = tables.of(topic).keys();
-        names.filter(|c| pattern.is_none_or(|p| stdx::glob_match(p, c, false))).cloned().collect()
+        let fits = |name: &&Vec<u8>| pattern.is_none_or(|it| stdx::glob_match(it, name, false));
+        let mut names = Vec::from_iter(lock(&self.tables).of(topic).keys().filter(fits).cloned());
+        names.sort_unstable();
+        names
     }
 
     /// Listeners of one channel, patterns not counted.

@@ -60,6 +60,7 @@ pub fn server(args: Vec<std::ffi::OsString>, sentinel: bool) -> ExitCode {
 /// Runs `redoubt router`.
 pub fn router(args: Vec<std::ffi::OsString>) -> ExitCode {
     let options: router::Options = topology::args::parse(args);
+    structures::hash::set_seed(server::data::random_seed());
     report_crashes();
     let start = || router::start(runtime::Instance::new(""), options.with_environment()?);
     runtime::process::run(start).map(ExitCode::from).unwrap_or_else(|why| {

@@ -19,6 +19,26 @@ pub struct Header {
 /// The header at the start of `bytes`, if it is complete.
 #[inline]
 pub fn header(bytes: &[u8]) -> Result<Option<Header>, Malformed> {
+    // Most lengths have one or two digits.
+    let short = match *bytes {
+        [mark, one @ b'0'..=b'9', b'\r', b'\n', ..] => Some((mark, 4, one - b'0')),
+        [mark, ten @ b'1'..=b'9', one @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Some((mark, 5, (ten - b'0') * 10 + (one - b'0')))
+        }
+        _ => None,
+    };
+    match short {
+        Some((b'$', len, count)) => {
+            Ok(Some(Header { len, payload: usize::from(count) + 2, children: 0 }))
+        }
+        Some((b'*' | b'>', len, count)) => {
+            Ok(Some(Header { len, payload: 0, children: count.into() }))
+        }
+        _ => any_header(bytes),
+    }
+}
+
+fn any_header(bytes: &[u8]) -> Result<Option<Header>, Malformed> {
     // Most lines are too short for a vectorized search to pay off.
     let near = bytes.iter().take(8).position(|&byte| byte == b'\n');
     let Some(end) = near.or_else(|| memchr::memchr(b'\n', bytes)) else { return Ok(None) };
@@ -157,6 +177,18 @@ pub fn command<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_headers_read_as_all_others() {
+        let parts = |it: Header| (it.len, it.payload, it.children);
+        for mark in "$*>~%=:+\n".chars() {
+            for count in (-1..120).map(|it| it.to_string()).chain(["00".into(), "07".into()]) {
+                let line = format!("{mark}{count}\r\nx").into_bytes();
+                let [short, any] = [header, any_header].map(|it| it(&line).map(|it| it.map(parts)));
+                assert_eq!(short, any, "{mark}{count}");
+            }
+        }
+    }
 
     #[test]
     fn a_frame_ends_at_the_same_byte_however_it_arrives() {

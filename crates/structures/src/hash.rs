@@ -22,3 +22,34 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
     let secrets = SECRETS.get().unwrap_or(&DEFAULT);
     rapidhash_v3_inline::<true, false, false>(bytes, secrets)
 }
+
+/// Builds hashers for tables whose keys are byte strings that clients choose.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BytesHasher(u64);
+
+impl std::hash::BuildHasher for BytesHasher {
+    type Hasher = BytesHasher;
+
+    #[inline]
+    fn build_hasher(&self) -> BytesHasher {
+        BytesHasher(0)
+    }
+}
+
+impl std::hash::Hasher for BytesHasher {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = self.0.rotate_left(23) ^ hash_bytes(bytes);
+    }
+
+    /// A slice's length, which the hash of its bytes already includes.
+    #[inline]
+    fn write_usize(&mut self, len: usize) {
+        self.0 ^= len as u64;
+    }
+
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}

@@ -2,9 +2,10 @@
 
 use crate::command::{Command, Kind, Topic};
 use crate::session::state::ENTRY_BYTES;
-use keyspace::KeyEvent;
+use hashbrown::HashMap;
+use keyspace::{BytesHasher, KeyEvent};
 use resp::{Args, Protocol, Reply};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use stdx::MonoMs;
 
 pub const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
@@ -116,7 +117,7 @@ pub struct Entry {
 
 #[derive(Default)]
 pub struct Wanted {
-    names: [BTreeMap<Vec<u8>, Entry>; 3],
+    names: [HashMap<Vec<u8>, Entry, BytesHasher>; 3],
     /// The confirmed names of each topic.
     counts: [usize; 3],
     /// The entries that can match keyspace notifications.
@@ -218,7 +219,7 @@ impl Wanted {
     /// Forgets what was sent on this link. True if that includes a confirmed name.
     pub fn unplace(&mut self, link: u32) -> bool {
         let mut had_names = false;
-        for entry in self.names.iter_mut().flat_map(BTreeMap::values_mut) {
+        for entry in self.names.iter_mut().flat_map(HashMap::values_mut) {
             had_names |= entry.link.take_if(|it| *it == link).is_some() && entry.began.is_some();
         }
         had_names
@@ -245,6 +246,8 @@ impl Wanted {
             Verb::Unsubscribe(topic) => {
                 if change.is_for_all {
                     change.names = self.names[topic as usize].keys().cloned().collect();
+                    // The order in which a node confirms them.
+                    change.names.sort_unstable();
                 }
                 for name in &change.names {
                     if let Some(entry) = self.get_mut(topic, name) {
@@ -306,7 +309,11 @@ impl Wanted {
             .filter(|it| it.began.is_none() && it.subscribed_by <= self.confirmed)?;
         self.name_bytes -= name.len() + ENTRY_BYTES;
         self.event_names -= usize::from(may_be_notified(topic, name));
-        self.names[topic as usize].remove(name)
+        let names = &mut self.names[topic as usize];
+        if names.len() * 8 < names.capacity() {
+            names.shrink_to(names.len() * 2);
+        }
+        names.remove(name)
     }
 }
 
