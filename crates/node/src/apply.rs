@@ -11,6 +11,7 @@ mod errors;
 
 use crate::client::ClientInfo;
 use crate::evict::NextLook;
+use crate::ownership::Copies;
 use crate::replay;
 use crate::{Next, Node, Prepared, Session, Worker};
 use config::PropagationErrorBehavior;
@@ -30,6 +31,8 @@ pub(crate) struct Applied {
     /// The running command is EXEC or a script, which can fail after it has written.
     is_compound: bool,
     for_routers: replay::Arrivals,
+    /// Lasts as long as the link.
+    pub(crate) copies: Copies,
 }
 
 impl Applied {
@@ -179,7 +182,7 @@ impl StreamApplier {
     /// Ends the link: a transaction that has not ended is dropped, with its bytes.
     pub fn close(self, node: &Node, worker: &mut Worker) {
         worker.verbatim.clear();
-        worker.applied.clear();
+        worker.applied = Applied::default();
         node.clients.remove(self.session.id());
     }
 
@@ -334,6 +337,7 @@ impl StreamApplier {
                 }
                 return Next::Continue;
             }
+            worker.applied.copies.note(&args, self.session.multi.is_some());
             if let Some(round) = crate::digest_marker::round_in(&args) {
                 node.data_host().begin_digest(round);
             }

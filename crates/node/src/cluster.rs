@@ -514,9 +514,7 @@ impl Node {
                 }
                 let mut gone = Vec::new();
                 more = held.stripe(stripe).remove_slot_step(db, slot, AT_ONCE, &mut gone);
-                for entry in &gone {
-                    self.log_leftover(db, entry.key(), lazy);
-                }
+                self.log_leftovers(db, slot, &gone, lazy);
                 drop(held);
                 self.free(gone, Vec::new());
                 self.wake_streams(usize::MAX);

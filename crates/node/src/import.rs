@@ -6,6 +6,7 @@
 pub(crate) mod memory;
 
 use crate::client::ClientInfo;
+use crate::ownership::Markers;
 use crate::{Next, Node, Session, Worker};
 use resp::{Decoded, Decoder, Limits, Reply};
 use std::sync::Arc;
@@ -16,18 +17,20 @@ pub struct ImportApplier {
     decoder: Decoder,
     buffer: Vec<u8>,
     reply: Reply,
+    markers: Arc<Markers>,
 }
 
 impl ImportApplier {
-    /// For one move.
-    pub fn new(node: &Node, worker: &Worker) -> ImportApplier {
+    /// For one move of these slots.
+    pub fn new(node: &Node, worker: &Worker, slots: &cluster::SlotSet) -> ImportApplier {
         let (id, now) = (node.clients.next_id(), worker.now.mono().0);
         let (addr, laddr) = (String::new(), String::new());
         let info = Arc::new(ClientInfo::new(id, worker.index, addr, laddr, -1, false, now));
         let mut session = Session::new(info, &node.access);
         (session.authenticated, session.importing) = (true, true);
         let (decoder, reply) = (Decoder::new(), Reply::default());
-        ImportApplier { session, decoder, buffer: Vec::new(), reply }
+        let markers = Arc::new(Markers::new(slots.ranges()));
+        ImportApplier { session, decoder, buffer: Vec::new(), reply, markers }
     }
 
     /// Chooses the database of what follows; fails if this node has no such one.
@@ -43,6 +46,12 @@ impl ImportApplier {
             return Err("this node has reached maxmemory".into());
         }
         self.buffer.extend_from_slice(bytes);
+        node.write_copies(&Arc::clone(&self.markers), || self.run_buffer(node, worker))?;
+        self.pass_on(node, worker);
+        Ok(())
+    }
+
+    fn run_buffer(&mut self, node: &Node, worker: &mut Worker) -> Result<(), String> {
         let buffer = std::mem::take(&mut self.buffer);
         let limits = Limits { bulk_max: u64::MAX, authenticated: true };
         let mut start = 0;
@@ -71,7 +80,6 @@ impl ImportApplier {
         }
         self.buffer = buffer;
         self.buffer.drain(..start);
-        self.pass_on(node, worker);
         Ok(())
     }
 

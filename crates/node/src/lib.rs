@@ -95,6 +95,8 @@ pub use memory::{Buffer, DefragStats, MemoryBudget, MemoryLimit, ReadNotes};
 pub use migrate::{Answer, Arrived, Broken, Delivery, Migrations, Parcel};
 pub use moves::{SlotMove, SlotMoves};
 pub use node::{Node, NodeOptions};
+#[doc(hidden)]
+pub use ownership::fuzz_copies;
 pub use prepare::Prepared;
 pub use pubsub::{PubSub, Topic};
 pub use registry::{

@@ -7,9 +7,10 @@ mod changed;
 
 pub(crate) use changed::names_its_keys;
 
+use crate::ownership::Markers;
 use crate::{Node, Worker, backup};
 use commands::Effect;
-use keyspace::{Change, EventClass, ExpiredFields, KeyEvent};
+use keyspace::{Change, EventClass, ExpiredFields, KeyEvent, key_hash_slot};
 use replication::{AppendRecord, Part, Position, Targets};
 use resp::{Args, encode_command, push_array_len, push_bulk};
 use smallvec::SmallVec;
@@ -174,6 +175,9 @@ impl Node {
             return;
         }
         let lazy = worker.settings.env.lazy_expire;
+        if !implied.is_empty() && self.cluster.is_on() {
+            self.mark_leftovers(&mut worker.record, implied);
+        }
         for change in implied {
             match change {
                 Change::Expired { db, key } => worker.record.push_removal(*db, key, lazy),
@@ -190,6 +194,21 @@ impl Node {
                 for command in commands {
                     worker.record.push_args(Some(db), worker.targets, &command.as_args());
                 }
+            }
+        }
+    }
+
+    /// Adds both markers for those of the removals whose keys are another master's. They cover the record's whole transaction.
+    fn mark_leftovers(&self, record: &mut Record, removals: &[Change]) {
+        let keys = removals.iter().map(|change| match change {
+            Change::Expired { key, .. } | Change::ExpiredFields { key, .. } => key,
+        });
+        let mut slots =
+            keys.filter(|key| self.is_foreign(key)).map(|it| key_hash_slot(it)).peekable();
+        if slots.peek().is_some() {
+            let Markers { begin, end } = Markers::new(cluster::SlotSet::from_iter(slots).ranges());
+            for marker in [begin, end] {
+                record.push(None, Targets::REPLICAS, |bytes| bytes.extend(marker));
             }
         }
     }
@@ -267,15 +286,32 @@ impl Node {
         self.append_removal(key, event.as_slice(), |record| record.push_removal(db, key, lazy));
     }
 
-    /// The same for a key whose slot is another node's. The key lives on there, so nobody is told.
-    pub(crate) fn log_leftover(&self, db: usize, key: &[u8], lazy: bool) {
-        self.record_removal(key, &[], |record| record.push_removal(db, key, lazy));
+    /// The same for keys of a slot that is another node's. They live on there, so nobody is told.
+    pub(crate) fn log_leftovers(
+        &self,
+        db: usize,
+        slot: u16,
+        gone: &[structures::Entry],
+        lazy: bool,
+    ) {
+        self.log_as_copies(slot, || {
+            for entry in gone {
+                self.record_removal(entry.key(), &[], |it| it.push_removal(db, entry.key(), lazy));
+            }
+        });
+    }
+
+    fn log_as_copies(&self, slot: u16, log: impl FnOnce()) {
+        let markers = Markers::new([(slot, slot)]);
+        self.log_copies_marker(&markers.begin);
+        log();
+        self.log_copies_marker(&markers.end);
     }
 
     /// Logs the removal that `push` adds to a record. The key's owner also sends the invalidation and the events.
     fn append_removal(&self, key: &[u8], events: &[KeyEvent], push: impl FnOnce(&mut Record)) {
-        if !self.speaks_for(key) {
-            return self.record_removal(key, &[], push);
+        if self.is_foreign(key) {
+            return self.log_as_copies(key_hash_slot(key), || self.record_removal(key, &[], push));
         }
         let is_logged = !events.is_empty() && self.logs_events();
         self.record_removal(key, if is_logged { events } else { &[] }, push);

@@ -51,8 +51,9 @@ impl Node {
             return;
         }
         keys.changes.dirty = 0;
-        keys.changes.events.retain(|event| self.speaks_for(&event.key));
-        keys.changes.modified.retain(|key| self.speaks_for(key));
+        let is_own = |key: &[u8]| !self.is_foreign(key) && !worker.applied.copies.contains(key);
+        keys.changes.events.retain(|event| is_own(&event.key));
+        keys.changes.modified.retain(|key| is_own(key));
         bump(&worker.stats.dirty, dirty + keys.changes.implied.len() as u64);
         let logs_events = !keys.changes.events.is_empty() && !from_master && self.logs_events();
         if self.records(from_master) {

@@ -16,7 +16,7 @@ pub(super) const TWO: &str = "\
     vars currentEpoch 7 lastVoteEpoch 3\n";
 
 /// This node is the replica of the other one, which has all slots.
-const REPLICA: &str = "\
+pub(super) const REPLICA: &str = "\
     5555555555555555555555555555555555555555 10.0.0.1:7000@17000 myself,slave 1111111111111111111111111111111111111111 0 0 5 connected\n\
     1111111111111111111111111111111111111111 10.0.0.2:7001@17001 master - 0 1700000000000 1 connected 0-16383\n\
     vars currentEpoch 7 lastVoteEpoch 3\n";

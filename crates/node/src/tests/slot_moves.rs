@@ -1,8 +1,8 @@
 //! Slots that move in one piece, as the nodes at both ends see it: without sockets.
 
-use super::cluster::{TWO, kit, order, tick};
+use super::cluster::{REPLICA, TWO, kit, order, tick};
 use crate::testkit::{Kit, readable};
-use crate::{Export, ImportApplier, Next, Worker};
+use crate::{Export, ImportApplier, Next, StreamApplier, Worker};
 use cluster::NodeId;
 use resp::Value;
 use std::sync::Arc;
@@ -112,7 +112,7 @@ fn a_target_runs_what_it_is_brought_and_judges_nothing() {
     node.log.create_backlog(replication::ReplId::parse(&[b'a'; 40]).expect("an id"));
     let mut worker = Worker::new(node, 0, 1);
     worker.now = node.host.now();
-    let mut applier = ImportApplier::new(node, &worker);
+    let mut applier = ImportApplier::new(node, &worker, &[12182].into_iter().collect());
     let before = node.log.offset();
     let late = node.host.now().unix().0 - 5;
     let mut bytes = Vec::new();
@@ -176,8 +176,8 @@ fn what_people_order_and_see() {
 }
 
 /// A node that announces every event, with a subscriber to all of them and a client that tracks all keys.
-fn watched_kit() -> (Kit, [crate::Session; 2]) {
-    let mut kit = kit(TWO);
+fn watched_kit(conf: &str) -> (Kit, [crate::Session; 2]) {
+    let mut kit = kit(conf);
     kit.check(&[("config set notify-keyspace-events EA", "+OK")]);
     let [mut listener, mut cache] = [(); 2].map(|()| kit.connect());
     kit.line_of(&mut listener, "psubscribe __keyevent*");
@@ -200,7 +200,7 @@ fn pushes(kit: &mut Kit, after_ms: u64) -> String {
 
 #[test]
 fn a_held_key_expires_only_once_its_slot_has_stayed() {
-    let (mut kit, _clients) = watched_kit();
+    let (mut kit, _clients) = watched_kit(TWO);
     kit.check(&[("set bar 1 px 10", "+OK"), ("hsetex {bar}h px 10 fields 1 f v", ":1")]);
     kit.line(&format!("cluster syncslots hold {MOVE} {THEM} 5000 5100"));
     pushes(&mut kit, 0);
@@ -210,28 +210,68 @@ fn a_held_key_expires_only_once_its_slot_has_stayed() {
     assert!(told.contains(":expired $3 bar") && told.contains(":hexpired"), "{told}");
 }
 
+/// A master and its replica, both watched. The replica's routes give the master every slot.
+struct WatchedShard {
+    master: Kit,
+    replica: Kit,
+    cursor: replication::Cursor,
+    link: StreamApplier,
+    _clients: [[crate::Session; 2]; 2],
+}
+
+impl WatchedShard {
+    fn new() -> WatchedShard {
+        let [(master, its_clients), (replica, other_clients)] = [TWO, REPLICA].map(watched_kit);
+        let cursor = master.node.keep_log().expect("a log");
+        replica.node.log.adopt(replication::ReplId::parse(&[b'a'; 40]).expect("an id"), 0, 0);
+        let link = StreamApplier::new(&replica.node, "10.0.0.2:7001".into(), 0, 0, 0);
+        WatchedShard { master, replica, cursor, link, _clients: [its_clients, other_clients] }
+    }
+
+    /// What the master and the replica have pushed, and how many keys each has.
+    fn told(&mut self) -> [(String, usize); 2] {
+        let at_master = pushes(&mut self.master, 100);
+        let mut chunks = Vec::new();
+        let count = self.master.node.log.read(&mut self.cursor, usize::MAX, &mut chunks);
+        self.cursor.advance(count.expect("the log is kept"));
+        let Kit { node, worker, .. } = &mut self.replica;
+        chunks.iter().for_each(|it| self.link.feed(node, worker, it).expect("a good stream"));
+        let at_replica = pushes(&mut self.replica, 0);
+        [(at_master, &self.master), (at_replica, &self.replica)]
+            .map(|(told, kit)| (told, kit.node.keyspace.key_count()))
+    }
+}
+
 #[test]
 fn copies_and_leftovers_raise_no_event_and_no_invalidation() {
-    let (mut kit, _clients) = watched_kit();
-    let mut worker = Worker::new(&kit.node, 0, 1);
-    let (mut applier, mut bytes) = (ImportApplier::new(&kit.node, &worker), Vec::new());
-    let soon = (kit.node.host.now().unix().0 + 10).to_string();
+    let mut shard = WatchedShard::new();
+    let node = &shard.master.node;
+    let mut worker = Worker::new(node, 0, 1);
+    let mut applier = ImportApplier::new(node, &worker, &[12182].into_iter().collect());
+    let (mut bytes, soon) = (Vec::new(), (node.host.now().unix().0 + 10).to_string());
     // These keys are the other node's.
     resp::encode_command(&mut bytes, &["MSET", "foo", "1", "{foo}2", "2", "{foo}3", "3"]);
     resp::encode_command(&mut bytes, &["PEXPIREAT", "foo", &soon]);
     for (remove, left) in [("ping", 2), ("trimslots ranges 1 12182 12182", 0), ("", 0)] {
-        applier.feed(&kit.node, &mut worker, &bytes).expect("fine");
+        applier.feed(&shard.master.node, &mut worker, &bytes).expect("fine");
         match remove {
-            "" => kit.node.slots_lost(&[12182], true, &mut || {}),
-            line => _ = kit.line(line),
+            "" => shard.master.node.slots_lost(&[12182], true, &mut || {}),
+            line => _ = shard.master.line(line),
         }
-        assert_eq!((pushes(&mut kit, 100), kit.node.keyspace.key_count()), (String::new(), left));
+        assert_eq!(shard.told(), [(); 2].map(|()| (String::new(), left)), "{remove}");
+    }
+
+    // The same slot then arrives key by key.
+    order(&mut shard.master, &format!("cluster setslot 12182 importing {THEM}"), "+OK\r\n");
+    shard.master.check(&[("asking", "+OK"), ("set foo 1", "+OK")]);
+    for (told, _) in shard.told() {
+        assert!(told.contains(":set $3 foo") && told.contains("invalidate *1 $3 foo"), "{told}");
     }
 }
 
 #[test]
 fn a_node_that_loses_a_slot_flushes_its_clients_caches() {
-    let (mut kit, _clients) = watched_kit();
+    let (mut kit, _clients) = watched_kit(TWO);
     kit.line(&format!("cluster setslot 5061 node {THEM}"));
     tick(&mut kit);
     assert_eq!(pushes(&mut kit, 0), ">2 $10 invalidate _");

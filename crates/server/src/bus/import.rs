@@ -283,7 +283,7 @@ impl<'a> Import<'a> {
         // The counters of the link's worker are borrowed: a master has no link.
         let mut worker = Worker::new(node, node.workers(), node.host().mono_us());
         worker.now = node.now();
-        let applier = ImportApplier::new(node, &worker);
+        let applier = ImportApplier::new(node, &worker, &link.wanted.slots);
         Import { link, worker, applier, breaks: Breaks::new() }
     }
 
