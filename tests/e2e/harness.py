@@ -126,6 +126,15 @@ def _die_with_parent():
     ctypes.CDLL(None).prctl(1, signal.SIGKILL)
 
 
+def is_writing_log(pid):
+    try:
+        # It is among the first threads.
+        tasks = sorted(Path(f"/proc/{pid}/task").iterdir(), key=lambda task: int(task.name))[:6]
+        return any(re.search(r"\(log\) [RD] ", (task / "stat").read_text()) for task in tasks)
+    except OSError:
+        return False
+
+
 class Process:
     """One server process with a folder, a configuration file and a log."""
 
@@ -236,6 +245,11 @@ class Process:
     # --- what it says
 
     def log(self):
+        """Includes the lines that the process has given to its log thread."""
+        if self.process is not None:
+            until = time.monotonic() + 1
+            while is_writing_log(self.process.pid) and time.monotonic() < until:
+                time.sleep(0.001)
         return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
 
     def log_mark(self):

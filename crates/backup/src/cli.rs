@@ -257,12 +257,17 @@ pub fn command() -> clap::Command {
     <Cli as clap::CommandFactory>::command()
 }
 
-/// Runs `redoubt backup` with the arguments that follow that word.
-pub fn main(args: Vec<OsString>, machine_login: MachineLogin) -> ExitCode {
+/// Runs `redoubt backup` with the arguments that follow that word. `open_log` gives the follower a way to write lines that
+/// does not wait for their reader.
+pub fn main(
+    args: Vec<OsString>,
+    open_log: fn() -> fn(&[u8]),
+    machine_login: MachineLogin,
+) -> ExitCode {
     let Cli { command } = topology::args::parse(args);
     structures::hash::set_seed(u64::from_le_bytes(crate::random_bytes()));
     let result = match command {
-        Command::Follow(args) => follow(args, machine_login),
+        Command::Follow(args) => follow(args, open_log(), machine_login),
         Command::List { archive, json: false } => {
             archive.open().and_then(|archive| report::list(&archive))
         }
@@ -284,7 +289,7 @@ pub fn main(args: Vec<OsString>, machine_login: MachineLogin) -> ExitCode {
     )
 }
 
-fn follow(args: FollowArgs, machine_login: MachineLogin) -> Result<()> {
+fn follow(args: FollowArgs, write_log: fn(&[u8]), machine_login: MachineLogin) -> Result<()> {
     if let (Location::Directory(archive), Some(dir)) = (&args.to, &args.group.machine_dir) {
         check_mounted(archive, &dir.join("redoubt-backup-mount"))?;
     }
@@ -306,7 +311,8 @@ fn follow(args: FollowArgs, machine_login: MachineLogin) -> Result<()> {
         }
         signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
     }
-    let log = |line: &str| report::say!("{} {line}", time::show(time::now()));
+    let log =
+        move |line: &str| write_log(format!("{} {line}\n", time::show(time::now())).as_bytes());
     let (follower, started) = (
         Follower::start(args.group.servers(args.seeds, machine_login)?, options, log)?,
         Instant::now(),

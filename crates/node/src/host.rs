@@ -65,6 +65,10 @@ pub trait Host: Send + Sync {
     fn log_routine(&self, level: u8, _routine: stdx::Routine, line: &str) {
         self.log(level, line);
     }
+    /// How many lines the process has dropped because its log did not keep up.
+    fn dropped_log_lines(&self) -> u64 {
+        0
+    }
     /// Random lower-case hexadecimal digits from the system's secure source.
     fn random_hex(&self, digits: usize) -> String;
     /// The addresses of the machine's default gateways, as they are now.

@@ -72,6 +72,7 @@ fn wait_for_addresses(args: &[OsString]) -> Result<Options, (String, u8)> {
 /// Runs the subcommand.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     let fail = |why: String, code: u8| {
+        log::flush();
         eprintln!("redoubt node: {why}");
         ExitCode::from(code)
     };
@@ -87,7 +88,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     {
         return fail(why, EXIT_BAD_INPUT);
     }
-    crate::program::report_crashes();
+    crate::program::begin_serving();
     let ((stop, stopped), mut backup) = (channel::<()>(), None);
     let mut started = None;
     let result = runtime::process::run(|| {
@@ -113,7 +114,11 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 
 /// Runs `redoubt backup`. The follower of a machine reads its login from the directory, where the machine renews it.
 pub fn backup_main(args: Vec<OsString>) -> ExitCode {
-    backup::main(args, |dir| {
+    let open_log = || {
+        log::write_in_background().unwrap_or_else(|why| log::warning(&why));
+        log::raw as fn(&[u8])
+    };
+    backup::main(args, open_log, |dir| {
         let saved = Saved::parse(&std::fs::read(dir.join(service::file::NAME)).ok()?).ok()?;
         static HAIRPIN: std::sync::Once = std::sync::Once::new();
         if let Some(me) = saved.roster.as_ref()?.machines.get(&saved.id) {

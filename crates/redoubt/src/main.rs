@@ -20,5 +20,7 @@ mod subcommands;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    program::main()
+    let code = program::main();
+    runtime::log::flush();
+    code
 }

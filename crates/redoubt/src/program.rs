@@ -61,9 +61,10 @@ pub fn server(args: Vec<std::ffi::OsString>, sentinel: bool) -> ExitCode {
 pub fn router(args: Vec<std::ffi::OsString>) -> ExitCode {
     let options: router::Options = topology::args::parse(args);
     structures::hash::set_seed(server::data::random_seed());
-    report_crashes();
+    begin_serving();
     let start = || router::start(runtime::Instance::new(""), options.with_environment()?);
     runtime::process::run(start).map(ExitCode::from).unwrap_or_else(|why| {
+        runtime::log::flush();
         eprintln!("redoubt router: {why}");
         ExitCode::FAILURE
     })
@@ -103,7 +104,7 @@ pub fn node(args: &[Vec<u8>], sentinel: bool, environment: Option<&Environment>)
     }
     match prepare(&line, environment) {
         Ok(options) => {
-            report_crashes();
+            begin_serving();
             let code = if line.sentinel {
                 runtime::process::run(|| server::sentinel::start(instance, options))
             } else {
@@ -119,8 +120,10 @@ pub fn node(args: &[Vec<u8>], sentinel: bool, environment: Option<&Environment>)
     }
 }
 
-/// From now on a panic or a fatal signal leaves a report in the log, and ends the process.
-pub fn report_crashes() {
+/// From now on no thread waits for the log, and a panic or a fatal signal leaves a report there and ends the process.
+pub fn begin_serving() {
+    // Without that thread, each writes its own lines.
+    runtime::log::write_in_background().unwrap_or_else(|why| runtime::log::warning(&why));
     std::panic::set_hook(Box::new(|info| {
         if server::crash::on_panic(info) {
             std::process::exit(1);

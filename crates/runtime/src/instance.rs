@@ -1,6 +1,6 @@
 //! One running role: its directory, its log, and its life from start to end.
 
-use crate::log::{self, Log};
+use crate::log::Log;
 use crate::state_file::Copies;
 use os::context::{self, Context};
 use os::sync::{Condvar, Mutex, MutexGuard};
@@ -147,7 +147,6 @@ impl Instance {
 
     /// Ends the role. The first exit code counts.
     pub fn end(&self, exit_code: u8) {
-        self.within(log::flush);
         let mut state = self.0.state();
         state.exit_code.get_or_insert(exit_code);
         self.0.has_ended.store(true, Relaxed);

@@ -3,18 +3,21 @@
 //! Scripts search these lines, so the format is a released interface. Each line is one write, so that lines of several threads and
 //! processes do not mix. The functions act on the log of the caller's instance. Source: redis 7.0 `server.c:serverLogRaw`.
 
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+// A simulated process never gets here.
+mod queue;
 #[allow(clippy::disallowed_methods)] // A simulated process never gets here.
 mod system;
 
 use crate::Instance;
 use os::fs::{File, OpenOptions};
-use os::mpsc::{Receiver, Sender, channel};
 use os::sys::LocalTime;
 use os::time::{Duration, SystemTime, UNIX_EPOCH};
+use queue::Queue;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use stdx::Routine;
 use system::SystemLog;
 
@@ -27,10 +30,16 @@ pub const NOTICE: u8 = 2;
 /// See [`DEBUG`].
 pub const WARNING: u8 = 3;
 
-/// How long [`flush`] waits for a stalled disk.
+/// How long [`flush`] waits for a stalled reader or disk.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lines that a [`Throttle`] passes per second.
 const BURST: u32 = 5;
+
+/// The lines of all instances, which keeps those of a machine's roles in order.
+static QUEUE: Queue<Option<Instance>> = Queue::new();
+static HAS_WRITER: AtomicBool = AtomicBool::new(false);
+/// Lines for which the system log's daemon had no space.
+static DROPPED_BY_SYSTEM: AtomicU64 = AtomicU64::new(0);
 
 pub(crate) struct Log {
     demoted: Mutex<Option<Routine>>,
@@ -38,13 +47,12 @@ pub(crate) struct Log {
     role: AtomicU8,
     file: Mutex<Option<(PathBuf, File)>>,
     system: Mutex<Option<SystemLog>>,
-    queue: OnceLock<Sender<Queued>>,
 }
 
 impl Default for Log {
     fn default() -> Log {
-        let (demoted, file, system, queue) = Default::default();
-        Log { level: NOTICE.into(), role: b'C'.into(), demoted, file, system, queue }
+        let (demoted, file, system) = Default::default();
+        Log { level: NOTICE.into(), role: b'C'.into(), demoted, file, system }
     }
 }
 
@@ -54,12 +62,6 @@ fn with_log<T>(action: impl FnOnce(&Log) -> T) -> T {
         Some(instance) => action(instance.log()),
         None => action(&OUTSIDE_INSTANCES),
     }
-}
-
-/// What the writing thread is given.
-enum Queued {
-    Line(Vec<u8>),
-    Flush(Sender<()>),
 }
 
 /// Sets the lowest level that is written.
@@ -80,6 +82,7 @@ pub fn set_role(role: u8) {
 /// Sends the lines to a file instead of standard output.
 pub fn set_file(path: &Path) -> std::io::Result<()> {
     let file = Some((path.into(), open(path)?));
+    flush();
     with_log(|log| *log.file.lock().unwrap_or_else(PoisonError::into_inner) = file);
     Ok(())
 }
@@ -125,61 +128,76 @@ pub fn routine(level: u8, routine: Routine, text: &str) {
         let text = text.replace(['\n', '\r'], " ");
         let text = text.replace(|c: char| c.is_control() && c != '\t', "?");
         if let Some(system) = log.system.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            system.send(level, now.as_secs() as i64, &text);
+            let is_dropped = !system.send(level, now.as_secs() as i64, &text);
+            DROPPED_BY_SYSTEM.fetch_add(is_dropped.into(), Ordering::Relaxed);
         }
-        let line = format!(
-            "{}:{} {}.{:03} {} {text}\n",
-            os::process::id(),
-            char::from(log.role.load(Ordering::Relaxed)),
-            local_time(now.as_secs() as i64),
-            now.subsec_millis(),
-            ['.', '-', '*', '#'][usize::from(level.min(3))]
-        );
-        raw(line.as_bytes());
+        raw(log.line(level, now, &text).as_bytes());
     });
 }
 
-/// Has a thread write the lines from now on, so that a busy disk delays no caller. The end of the instance flushes them.
+/// Has a thread write the lines of the whole process from now on. The owner of the process calls [`flush`] before it exits.
 pub fn write_in_background() -> Result<(), String> {
-    if os::process::is_simulated() {
+    if HAS_WRITER.load(Ordering::Relaxed) {
         return Ok(());
     }
-    let (sender, queue) = channel();
-    crate::spawn("log", move || write_queued(&queue))?;
-    // A second call leaves the first thread in place; the new one ends.
-    with_log(|log| _ = log.queue.set(sender));
+    crate::spawn("log", || {
+        loop {
+            QUEUE.write_next(|instance, bytes, dropped| {
+                let write = || with_log(|log| log.write_after_gap(bytes, dropped));
+                instance.map_or_else(write, |instance| instance.within(write));
+            });
+        }
+    })?;
+    HAS_WRITER.store(true, Ordering::Relaxed);
     Ok(())
 }
 
-fn write_queued(queue: &Receiver<Queued>) {
-    for queued in queue {
-        match queued {
-            Queued::Line(line) => with_log(|log| log.write_now(&line)),
-            // It fails after the caller's timeout.
-            Queued::Flush(done) => _ = done.send(()),
-        }
+/// Waits until all earlier lines are written, unless the log has stalled.
+pub fn flush() {
+    if HAS_WRITER.load(Ordering::Relaxed) {
+        QUEUE.flush(FLUSH_TIMEOUT);
     }
 }
 
-/// Waits until all earlier lines are written.
-pub fn flush() {
-    let (done, written) = channel();
-    if with_log(|log| log.queue.get().is_some_and(|queue| queue.send(Queued::Flush(done)).is_ok()))
-    {
-        _ = written.recv_timeout(FLUSH_TIMEOUT);
-    }
+/// How many lines this process has dropped because their reader, disk or system log did not keep up.
+pub fn dropped_lines() -> u64 {
+    QUEUE.dropped() + DROPPED_BY_SYSTEM.load(Ordering::Relaxed)
 }
 
 /// Writes bytes as they are.
 pub fn raw(bytes: &[u8]) {
-    with_log(|log| match log.queue.get() {
-        // The thread lives as long as the log.
-        Some(queue) => _ = queue.send(Queued::Line(bytes.to_vec())),
-        None => log.write_now(bytes),
-    });
+    if !HAS_WRITER.load(Ordering::Relaxed) {
+        return with_log(|log| log.write_now(bytes));
+    }
+    // Another thread frees the line.
+    let _counting = os::memory::Counting::begin();
+    QUEUE.add(Instance::try_current(), bytes);
 }
 
 impl Log {
+    /// `now` counts from 1970.
+    fn line(&self, level: u8, now: Duration, text: &str) -> String {
+        format!(
+            "{}:{} {}.{:03} {} {text}\n",
+            os::process::id(),
+            char::from(self.role.load(Ordering::Relaxed)),
+            local_time(now.as_secs() as i64),
+            now.subsec_millis(),
+            ['.', '-', '*', '#'][usize::from(level.min(3))]
+        )
+    }
+
+    fn write_after_gap(&self, bytes: &[u8], dropped: u64) {
+        if dropped > 0 {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let text = format!(
+                "{dropped} log lines were dropped here, because the log's reader or disk did not keep up"
+            );
+            self.write_now(self.line(WARNING, now, &text).as_bytes());
+        }
+        self.write_now(bytes);
+    }
+
     fn write_now(&self, bytes: &[u8]) {
         // A log that cannot be written must not stop the server.
         _ = match self.file.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {

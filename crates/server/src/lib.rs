@@ -52,7 +52,6 @@ impl Refusal {
             Refusal::Log(why) => log::warning(&why),
             Refusal::Print(text) => eprint!("{text}"),
         }
-        log::flush();
         1
     }
 }

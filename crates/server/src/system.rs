@@ -89,6 +89,10 @@ impl Host for System {
         crate::log::routine(level, routine, line);
     }
 
+    fn dropped_log_lines(&self) -> u64 {
+        crate::log::dropped_lines()
+    }
+
     fn random_hex(&self, digits: usize) -> String {
         crate::data::random_hex(digits)
     }

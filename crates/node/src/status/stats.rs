@@ -93,6 +93,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
         ("acl_access_denied_cmd", stats.command_denied.load(Relaxed)),
         ("acl_access_denied_key", stats.key_denied.load(Relaxed)),
         ("acl_access_denied_channel", stats.channel_denied.load(Relaxed)),
+        ("log_lines_dropped", node.host.dropped_log_lines()),
     ]);
 }
 

@@ -27,20 +27,21 @@ impl SystemLog {
         SystemLog { daemon: daemon.into(), ident: ident.into(), facility, socket: None }
     }
 
-    /// Sends a line of one of our levels, said at this Unix second.
-    pub fn send(&mut self, level: u8, secs: i64, text: &str) {
+    /// Sends a line of one of our levels, said at this Unix second. False if the daemon runs, but has no space for it.
+    pub fn send(&mut self, level: u8, secs: i64, text: &str) -> bool {
         let line = self.line(level, secs, text);
         // The second try is for a daemon that was started anew.
         for _ in 0..2 {
             if self.socket.is_none() {
                 self.socket = connect(&self.daemon).ok();
             }
-            let Some(socket) = &self.socket else { return };
+            let Some(socket) = &self.socket else { break };
             match socket.send(&line) {
                 Err(error) if error.kind() != std::io::ErrorKind::WouldBlock => self.socket = None,
-                _ => return,
+                sent => return sent.is_ok(),
             }
         }
+        true
     }
 
     fn line(&self, level: u8, secs: i64, text: &str) -> Vec<u8> {
@@ -97,6 +98,17 @@ mod tests {
             drop(daemon);
             std::fs::remove_file(&path).expect("the socket");
         }
+    }
+
+    #[test]
+    fn a_daemon_that_stops_reading_costs_only_lines() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("log");
+        let daemon = UnixDatagram::bind(&path).expect("a socket");
+        let mut log = SystemLog::new(path.to_str().expect("a path"), "redis", 16);
+        assert!((0..100_000).any(|_| !log.send(NOTICE, 0, "unread")));
+        next(&daemon);
+        assert!(log.send(NOTICE, 0, "after a read"));
     }
 
     #[test]

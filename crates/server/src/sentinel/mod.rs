@@ -140,7 +140,6 @@ fn build(
     cores::keep_to(&config, Work::Serve);
     let listeners = listen::all(&config)?;
 
-    crate::log::write_in_background()?;
     os::sys::keep_descriptors_private();
     let mut machine =
         sentinel::Sentinel::new(machine::machine_time(now), conf, machine_options(&config));

@@ -122,7 +122,7 @@ impl Metrics {
             self.counter(&format!("redis_{name}"), &help(), &[], value);
         } else if REPLAY_GAUGES.contains(&field) {
             self.gauge(&format!("redoubt_{field}"), &help(), &[], value);
-        } else if field.starts_with("replay_") {
+        } else if field.starts_with("replay_") || field == "log_lines_dropped" {
             self.counter(&format!("redoubt_{field}_total"), &help(), &[], value);
         } else if field == "latest_fork_usec" {
             self.gauge("redis_latest_fork_seconds", &help(), &[], value / 1e6);
