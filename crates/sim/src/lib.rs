@@ -28,6 +28,7 @@
 //! | [`machines`] | groups of `redoubt node`, from their founding on |
 //! | [`shards`] | the same with `--shards`: resizing, spares and zones |
 //! | `lasting` | a fault of one machine that never heals, for both of those |
+//! | [`pauses`] | how long their clients wait when a machine fails |
 //! | [`traffic`] | bus traffic of clusters too large for whole nodes |
 
 pub mod chaos;
@@ -39,6 +40,7 @@ pub mod history;
 mod lasting;
 pub mod machines;
 mod operator;
+pub mod pauses;
 pub mod replay;
 mod report;
 pub mod settings;

@@ -52,6 +52,9 @@ struct Arguments {
     /// Print the timings of Sentinel failovers.
     #[arg(long, group = "setup")]
     timings: bool,
+    /// Print how long clients of `redoubt node` pause when a machine fails, over --seeds seeds.
+    #[arg(long, group = "setup")]
+    pauses: bool,
     /// Print the bus traffic of a cluster of this size.
     #[arg(long, group = "setup", value_name = "NODES", value_parser = clap::value_parser!(u16).range(6..=16384))]
     traffic: Option<u16>,
@@ -82,6 +85,10 @@ fn main() -> ExitCode {
     if cfg!(panic = "abort") {
         eprintln!("The simulator unwinds killed processes. Use `cargo xtask sim`, not --release.");
         return ExitCode::from(2);
+    }
+    if arguments.pauses {
+        print!("{}", sim::pauses::table(arguments.first..arguments.first + arguments.seeds));
+        return ExitCode::SUCCESS;
     }
     let (flag, run): (&str, Run) = match arguments {
         Arguments { cluster: true, .. } => (" --cluster", &cluster::chaos::run),
