@@ -19,7 +19,7 @@ pub(super) const SETUP_MS: u64 = 5000;
 const HEDGE_MS: u64 = 100;
 /// How long a former master may be silent while it owes replies. After a switchover they are on their way.
 pub(super) const GRACE_MS: u64 = 2000;
-/// The same if it was replaced because it is down.
+/// The same if it was replaced because it is down, or if its successor can tell what became of the requests.
 const DOWN_GRACE_MS: u64 = 100;
 
 /// The reply that a link expects next.
@@ -189,7 +189,11 @@ impl Link {
     }
 
     pub(super) fn retire(&mut self, cx: &Context) {
-        let grace_ms = if cx.topology.is_down(self.node) { DOWN_GRACE_MS } else { GRACE_MS };
+        // The report that a master is down may come after the name of its successor, or never.
+        let is_sync = self.offer.as_ref().is_some_and(|offer| offer.is_sync);
+        let can_resume = is_sync && self.lease.is_some() && !self.is_streaming;
+        let is_brief = can_resume || cx.topology.is_down(self.node);
+        let grace_ms = if is_brief { DOWN_GRACE_MS } else { GRACE_MS };
         match &mut self.health {
             Health::Broken => {}
             Health::Retired { grace_ms: earlier } => *earlier = grace_ms.min(*earlier),

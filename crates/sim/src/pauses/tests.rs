@@ -16,3 +16,9 @@ fn a_killed_machine_pauses_clients_briefly() {
     assert_pause(400, Group, Killed, Master);
     assert_pause(100, Group, Killed, Replica);
 }
+
+#[test]
+fn a_silent_master_costs_little_more_than_its_timeout() {
+    assert_pause(1400, Group, Stopped, Master);
+    assert_pause(1400, Group, CutOff, Master);
+}
