@@ -103,6 +103,7 @@ pub(crate) struct SyncSide {
     resets_minimum: AtomicBool,
     /// See [`Ha::set_voters`].
     awaits_seat: AtomicBool,
+    is_machine: AtomicBool,
     is_impaired: AtomicBool,
     drops_limping: AtomicBool,
     voter_count: AtomicUsize,
@@ -237,6 +238,7 @@ impl Ha<'_> {
     /// For a node that shares its machine with a voter: it does not join the in-sync set while that `awaits_seat`. `count` is the
     /// number of such machines, or 0 if there may be other voters.
     pub fn set_voters(&self, awaits_seat: bool, count: usize) {
+        self.sync.is_machine.store(true, SeqCst);
         let is_news = self.sync.awaits_seat.swap(awaits_seat, SeqCst) != awaits_seat;
         if self.sync.voter_count.swap(count, SeqCst) != count || is_news {
             self.wake_sync();

@@ -25,6 +25,8 @@ const IDLE_MS: u64 = 100;
 const BUSY_MS: u64 = 5;
 /// How long a master without a tenure holds commands before it refuses them.
 const HOLD_MS: u64 = 2000;
+/// A replica that hears the voters again gives its link this long to recover, if the link has been silent for the second time.
+const REDIAL_MS: (u64, u64) = (300, 2500);
 
 /// The driver's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +81,8 @@ pub struct SyncDriver {
     service: Option<Service>,
     holds_until: MonoMs,
     leader: Option<Ballot>,
+    /// When it last lacked most voters, until its link has been checked.
+    isolated_at: Option<MonoMs>,
     /// When the next step is due without a wake-up.
     due: Option<MonoMs>,
 }
@@ -150,6 +154,7 @@ impl SyncDriver {
             service: None,
             holds_until: now,
             leader: None,
+            isolated_at: None,
             due: Some(now),
         };
         driver.apply_mode(ha);
@@ -241,6 +246,7 @@ impl SyncDriver {
         self.tend_completeness(ha);
         self.settle_loss(ha);
         self.bind_link(ha, now);
+        self.redial_after_isolation(ha, now);
 
         self.file.journal.clone_from(self.agent.proposer().journal());
         self.save(now, disk);
@@ -400,6 +406,19 @@ impl SyncDriver {
             .filter(|_| !self.was_handed_over)
             .unwrap_or(self.started);
         Some((heard + InSync::HANDOFF_MS).since(ha.now())).filter(|ms| *ms > 0)
+    }
+
+    /// Only for a machine, whose group keeps the log for it. Elsewhere the old link may be the only way around a full sync.
+    fn redial_after_isolation(&mut self, ha: &Ha<'_>, now: MonoMs) {
+        if !self.agent.hears_most_voters(|_| true) || self.agent.leader().is_none() {
+            self.isolated_at = Some(now);
+        } else if self.isolated_at.take_if(|at| now.since(*at) >= REDIAL_MS.0).is_some()
+            && ha.sync.is_machine.load(SeqCst)
+            && !self.agent.is_member()
+        {
+            ha.repl.link.lock().redial(now, REDIAL_MS.1);
+            ha.repl.wake_driver();
+        }
     }
 
     fn bind_link(&mut self, ha: &Ha<'_>, now: MonoMs) {

@@ -279,6 +279,15 @@ impl Agent {
         is_candidate(&me) && !self.facts.is_leaving && election.vacant.at_least(now, wait)
     }
 
+    /// Whether a replica has had time to report that the master's place is vacant, and has not. Voters go on relaying its last report.
+    fn has_missed_vacancy(&self, member: &Member) -> bool {
+        self.election.vacant.at_least(self.now, OFFSETS_MS)
+            && self
+                .roster
+                .get(&member.incarnation)
+                .is_some_and(|it| !it.sees_vacancy && !it.is_master)
+    }
+
     fn propose_master(&mut self, record: &Record) {
         let is_usable = |member: &&Member| {
             let is_down =
@@ -289,7 +298,7 @@ impl Agent {
                 || self.facts.acks.contains_key(&member.incarnation)
                 || self.roster.values().any(is_heard)
         };
-        let usable: Vec<&Member> = record.members.iter().filter(is_usable).collect();
+        let mut usable: Vec<&Member> = record.members.iter().filter(is_usable).collect();
         let lost: Vec<&Member> =
             record.members.iter().filter(|member| self.is_lost(record, member)).collect();
         let best = self.best_remaining(record).cloned();
@@ -302,6 +311,11 @@ impl Agent {
             self.election.chosen_until.is_some() || record.master().is_some_and(is_running);
         // Below the minimum nothing is written, so absent members stay complete and are worth keeping.
         let keeps_all = usable.len() < record.minimum();
+        // Otherwise the first writes would wait for these members until `sync-ack-timeout`.
+        let is_silent = |member: &&Member| self.has_missed_vacancy(member);
+        if usable.iter().filter(|it| !is_silent(it)).count() >= record.minimum().max(2) {
+            usable.retain(|member| !is_silent(member));
+        }
         self.election.follows_running_master = was_running;
         if !self.proposer.claim(|member| keeps_all || usable.contains(&member))
             && !best.is_some_and(|best| {

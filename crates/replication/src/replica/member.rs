@@ -42,6 +42,26 @@ impl ReplicaLink {
         }
     }
 
+    /// Connects again if nothing has come for so long. After an outage, TCP may take as long again to retransmit.
+    pub fn redial(&mut self, now: MonoMs, silent_ms: u64) {
+        let heard = match &self.state {
+            State::Connecting { since } => *since,
+            State::Handshake(handshake) => handshake.last_io,
+            State::Connected { last_io, .. } => *last_io,
+            _ => return,
+        };
+        if now.since(heard) >= silent_ms && self.failover.is_none() {
+            self.notice(
+                "The network is back, but the link to the master is silent: connecting again.",
+            );
+            self.outputs.push_back(super::ReplicaOutput::Close { link: self.link });
+            match self.state {
+                State::Connected { .. } => self.master_lost(now),
+                _ => self.connect(now, How::Again),
+            }
+        }
+    }
+
     /// When the last byte of a master's stream arrived.
     pub fn last_heard(&self) -> Option<MonoMs> {
         self.heard
