@@ -179,7 +179,10 @@ impl State {
     /// What a master in sync mode does with a command that reveals data.
     #[inline]
     pub fn access(&self) -> Access {
-        self.sync.access()
+        match self.sync.access() {
+            Access::Serve | Access::ServeReads if self.in_sync().is_waking() => Access::Hold,
+            access => access,
+        }
     }
 
     /// Whether a write that no client has just sent may run.

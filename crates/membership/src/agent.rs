@@ -7,6 +7,7 @@ mod members;
 mod pace;
 mod seats;
 mod status;
+mod waking;
 
 pub use founding::Mandate;
 pub use status::Service;
@@ -119,6 +120,8 @@ pub struct Agent {
     members: Members,
     /// This process's own stalls.
     stalls: limp::Stalls,
+    /// See [`Agent::check_tenure`].
+    waking: Option<waking::Waking>,
 }
 
 /// How long a condition has held.
@@ -152,6 +155,7 @@ impl Agent {
             founding: Founding::default(),
             members: Members::default(),
             stalls: limp::Stalls::default(),
+            waking: None,
         }
     }
 
@@ -203,9 +207,27 @@ impl Agent {
         self.foreign.remove(&poll.from);
         self.proposer.handle_vote(&poll.vote);
         poll.committed.iter().for_each(|record| self.proposer.learn(record));
+        let tenure = self.proposer.tenure();
+        // A changed report makes the voters poll.
+        self.summary.serial +=
+            u64::from(self.waking.as_mut().is_some_and(|it| it.take_poll(&poll, tenure)));
         let order = poll.order.filter(|_| self.is_current(&poll));
         self.polls.insert(poll.from.clone(), poll);
         order
+    }
+
+    /// Begins to ask the voters whether this master has been replaced during a stall, or stops asking.
+    pub fn check_tenure(&mut self, is_wanted: bool) {
+        self.waking = is_wanted.then(waking::Waking::default);
+        self.summary.serial += u64::from(is_wanted);
+    }
+
+    /// Whether most voters have answered since then that it has not.
+    pub fn is_tenure_confirmed(&self) -> bool {
+        let record = self.proposer.tenure().and(self.proposer.committed());
+        record
+            .zip(self.waking.as_ref())
+            .is_some_and(|(record, waking)| record.is_quorum(|id| waking.is_confirmed_by(id)))
     }
 
     /// Whether a voter speaks of the master that this node knows.

@@ -101,6 +101,7 @@ impl Node {
         self.debug.active_expire.load(Relaxed)
             && !self.is_cron_paused()
             && !self.is_replica()
+            && !self.in_sync().is_waking()
             && !self.persistence.is_loading()
             && !self.paused(now, true)
     }

@@ -64,6 +64,9 @@ impl Ha<'_> {
         let before = self.role.awake_at();
         let gap = now.since(before);
         if gap >= AWAKE_PERIOD_MS {
+            if before != MonoMs(0) {
+                self.note_gap(now, gap);
+            }
             if gap > RoleMachine::STALL_MS && before != MonoMs(0) {
                 self.plane.note(Change::Stalled(now));
                 self.role_input(Input::Stalled(gap));

@@ -4,6 +4,7 @@ mod durable;
 mod facts;
 mod loss;
 mod publish;
+mod waking;
 
 use super::calls::Calling;
 use super::file::{Complete, DataFile, SyncFile};
@@ -83,6 +84,8 @@ pub struct SyncDriver {
     leader: Option<Ballot>,
     /// When it last lacked most voters, until its link has been checked.
     isolated_at: Option<MonoMs>,
+    /// The stall that the agent is checking the tenure for.
+    woke_at: Option<u64>,
     /// When the next step is due without a wake-up.
     due: Option<MonoMs>,
 }
@@ -155,6 +158,7 @@ impl SyncDriver {
             holds_until: now,
             leader: None,
             isolated_at: None,
+            woke_at: None,
             due: Some(now),
         };
         driver.apply_mode(ha);
@@ -216,6 +220,7 @@ impl SyncDriver {
             self.agent.resign();
         }
         self.observe_cluster(ha, now);
+        self.begin_tenure_check(ha);
         self.take_events(ha, now);
         if self.agent.proposer().tenure().is_some() && self.service.is_none() {
             // A CONFIG SET that a replica ignored must not switch the mode off now.
@@ -238,6 +243,7 @@ impl SyncDriver {
         self.apply_mode(ha);
         self.tell_cluster(ha);
         let opens_in = self.apply_tenure(ha, now);
+        self.end_tenure_check(ha, now);
         if cfg!(debug_assertions)
             && let Err(rule) = self.invariants(ha)
         {

@@ -98,6 +98,8 @@ pub struct InSync {
     is_on: AtomicBool,
     /// This node's own fsync counts like a member's acknowledgement.
     awaits_fsync: AtomicBool,
+    /// See [`InSync::is_waking`]. 0 if it is not.
+    woke_at_ms: AtomicU64,
     discards: AtomicU64,
     tenure: AtomicU64,
     /// Offsets below this one are committed.
@@ -142,6 +144,29 @@ impl InSync {
     /// Sets that, before the node serves.
     pub fn set_tenure(&self, number: u64) {
         self.tenure.store(number, SeqCst);
+    }
+
+    /// Whether this master has stalled, and may have been replaced. It then adds nothing to its log, so that it can follow a
+    /// successor without a full sync. No safety depends on this.
+    #[inline]
+    pub fn is_waking(&self) -> bool {
+        self.woke_at().is_some()
+    }
+
+    /// When the last of those stalls ended, in milliseconds.
+    #[inline]
+    pub fn woke_at(&self) -> Option<u64> {
+        Some(self.woke_at_ms.load(SeqCst)).filter(|ms| *ms != 0)
+    }
+
+    /// A stall has ended now.
+    pub fn begin_waking(&self, now_ms: u64) {
+        self.woke_at_ms.fetch_max(now_ms, SeqCst);
+    }
+
+    /// The doubt about the stall that ended then is over.
+    pub fn end_waking(&self, woke_at_ms: u64) {
+        _ = self.woke_at_ms.compare_exchange(woke_at_ms, 0, SeqCst, SeqCst);
     }
 
     /// Whether only fsynced writes count on this node.

@@ -391,7 +391,9 @@ impl MasterSide {
     /// Replicas have to reach the log's end, so nothing is added. They acknowledge each second unasked.
     /// Source: redis 7.0 `server.c:beforeSleep`, `replication.c:replicationCron`.
     fn end_stands_still(&self) -> bool {
-        self.hold_pings || self.failover_state() != FailoverState::None
+        self.hold_pings
+            || self.failover_state() != FailoverState::None
+            || self.watermarks.in_sync().is_waking()
     }
 
     /// How replicas stand to the log's end, as a shutdown reports it.

@@ -184,6 +184,10 @@ impl LinkDriver {
         while !self.shared.instance.has_ended() {
             self.worker.now = node.now();
             let now = self.worker.now.mono();
+            if node.in_sync().is_on() {
+                // A master's timers add to the log.
+                node.note_awake(self.worker.now);
+            }
             self.drain(&node);
             let next_master = node.ha().master_timeout(now);
             node.open_gate();

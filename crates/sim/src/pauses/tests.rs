@@ -43,3 +43,71 @@ fn a_replica_returns_promptly_after_a_long_partition() {
         assert!(ms < 4000, "{}{shape:?}: {ms} ms", scene.world.log_text());
     }
 }
+
+impl Scene {
+    fn call(&mut self, host: HostId, words: &[&str]) -> resp::Value {
+        let (operator, reply) = (self.world.operator(), Rc::new(RefCell::new(None)));
+        let (addr, slot) = (SocketAddr::new(self.world.sim.ip(host), NODE_PORT), Rc::clone(&reply));
+        let words = Vec::from_iter(words.iter().map(ToString::to_string));
+        self.world.sim.spawn(operator, "command", move || {
+            let mut connection = Connection::open(addr, RECOVERY_MS).unwrap();
+            connection.call(&["AUTH", PASSWORD]).unwrap();
+            slot.replace(connection.call(&words).ok());
+        });
+        self.world.expect(RECOVERY_MS, "a reply", |_| reply.borrow().is_some());
+        reply.take().unwrap_or(resp::Value::Null)
+    }
+
+    /// Stops the clients for a moment, so that no write is under way.
+    fn between_writes(&mut self, action: impl FnOnce(&mut Scene)) {
+        let clients = self.world.hosts(Program::Client);
+        clients.iter().for_each(|host| self.world.stall(*host));
+        self.world.run_ms(20);
+        action(self);
+        clients.iter().for_each(|host| self.world.resume(*host));
+    }
+}
+
+#[test]
+fn a_master_that_was_replaced_during_a_stall_needs_no_full_sync() {
+    for shape in [Group, Shard] {
+        let mut scene = Scene::new(1, shape);
+        let since_us = scene.world.now_us();
+        for suspends in [false, true, false] {
+            let master = scene.hosts[0];
+            scene.call(master, &["SET", "expiring", "1", "PX", "1000"]);
+            scene.between_writes(|scene| match suspends {
+                true => scene.world.suspend(master),
+                false => scene.world.stall(master),
+            });
+            scene.world.run_ms(3000);
+            scene.world.resume(master);
+            scene.world.run_ms(1500);
+            scene.settle();
+            assert_ne!(scene.hosts[0], master);
+        }
+        scene.pause_ms(since_us, &[]);
+        scene.world.assert_clean();
+        let full_syncs = scene.world.lines(None, "Full resync");
+        assert!(
+            full_syncs.iter().all(|it| it.at_us < since_us),
+            "{}{shape:?}",
+            scene.world.log_text()
+        );
+    }
+}
+
+#[test]
+fn a_master_that_was_not_replaced_goes_on_at_once() {
+    for shape in [Group, Shard] {
+        let mut scene = Scene::new(1, shape);
+        let (since_us, master) = (scene.world.now_us(), scene.hosts[0]);
+        scene.world.stall(master);
+        scene.world.run_ms(500);
+        scene.world.resume(master);
+        scene.world.run_ms(2000);
+        let ms = scene.pause_ms(since_us, &[]);
+        scene.world.assert_clean();
+        assert!(ms < 600, "{}{shape:?}: {ms} ms", scene.world.log_text());
+    }
+}
