@@ -9,6 +9,7 @@
 //! Invariant: **it publishes no promise and no roster that is not on disk,** and starts no member's role before its roster is.
 
 mod action;
+mod clock_step;
 mod isolation;
 mod logging;
 mod readings;
@@ -20,6 +21,7 @@ mod upkeep;
 mod users;
 
 pub use action::{Action, At, ClusterAction, Command, Level, Logins, Publication, SentinelAction};
+pub use clock_step::{ClockChoice, ClockStep};
 pub use readings::{Monitored, Options, Readings, Standing};
 pub use upkeep::DOWN_AFTER_MS;
 

@@ -4,6 +4,7 @@
 //! and the simulator run the same code.
 
 pub mod bus;
+pub mod clock;
 pub mod crash;
 pub mod data;
 mod http;

@@ -1,18 +1,16 @@
 //! What a data node or sentinel asks of the machine: clocks, memory figures, the log and ACL files.
 
+use crate::clock::WallClock;
 use config::Text;
 use node::{Host, MemoryFacts, Now, ProcessFacts};
 use os::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use os::{memory, sys};
 use runtime::state_file;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// For how long the figures of allocator and kernel are good. Source: redis 7.0 `server.c:cronUpdateMemoryStats`.
 const SAMPLE_LASTS: Duration = Duration::from_millis(100);
-
-/// A wall clock that is off by more than this was set, us.
-const CLOCK_SET_US: u64 = 100;
 
 /// See the module's documentation.
 #[derive(Default)]
@@ -20,8 +18,7 @@ pub struct System {
     config_file: String,
     started_us: u64,
     started_unix_us: i64,
-    /// The wall clock less the monotonic one; 0 at first.
-    wall_ahead_us: AtomicI64,
+    pub(crate) clock: WallClock,
     peak: AtomicU64,
     startup_memory: AtomicU64,
     memory_sample: Mutex<Option<(Instant, MemoryFacts)>>,
@@ -61,16 +58,7 @@ impl Host for System {
         let unix_us = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .map_or(self.started_unix_us, |d| d.as_micros() as i64);
-        // All threads go by one distance between the clocks, or their times would cross. It changes when the wall clock
-        // was set, not when this thread was held up between the two readings.
-        let (seen, mut ahead) =
-            (unix_us - mono_us as i64, self.wall_ahead_us.load(Ordering::Relaxed));
-        if seen.abs_diff(ahead) > CLOCK_SET_US
-            && (ahead == 0 || self.mono_us() - mono_us < CLOCK_SET_US / 4)
-        {
-            self.wall_ahead_us.store(seen, Ordering::Relaxed);
-            ahead = seen;
-        }
+        let ahead = self.clock.distance_us(unix_us - mono_us as i64, || self.mono_us() - mono_us);
         Now { unix_us: mono_us as i64 + ahead, mono_us }
     }
 

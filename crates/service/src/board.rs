@@ -1,8 +1,8 @@
 //! How the other threads meet the driver: they read its board, and send it events.
 
+use crate::clocks::PeerClock;
 use crate::disk::DiskProbe;
 use crate::lock;
-use crate::observe::PeerClock;
 use group::controller::Publication;
 use group::formation::Input;
 use group::verdict::{self, Status};

@@ -3,7 +3,7 @@
 use crate::board::{Board, Event};
 use crate::lock;
 
-use crate::observe::{PeerClock, boot_ms};
+use crate::clocks::{PeerClock, boot_ms};
 use group::formation::{Answer, Input, PlainGroup};
 use group::wire::{Card, Inherited, PASSWORD_USER, Request};
 use net::Client;

@@ -160,7 +160,7 @@ impl Driver {
                 self.repair = Some(Repair::new(now(), &self.options, vec![damage], Some(done)));
             }
             Event::Wake => {}
-            Event::Clock(id, clock) => self.observer.note_clock(id, clock),
+            Event::Clock(id, clock) => self.observer.clocks.note(id, clock),
             Event::UsersChanged => self.has_new_users = true,
             Event::Stop(signal) => {
                 let name = if matches!(signal, Signal::Interrupt) { "SIGINT" } else { "SIGTERM" };
@@ -185,6 +185,10 @@ impl Driver {
     fn step(&mut self) -> Result<(), String> {
         let (local, roles) = (self.read(), self.roles());
         let mut health = self.observer.health(local.now, &roles, self.controller.formation());
+        if let Some(data) = &roles.data {
+            let machines = self.saved().roster.as_ref().map_or(1, |it| it.active().count());
+            self.observer.clocks.guard(data.role().clock(), machines);
+        }
         let standing =
             self.adapter.observe(local.now, &roles, self.controller.formation(), &mut health);
         self.moving.follower.iter().for_each(|it| it.describe(&mut health));

@@ -7,7 +7,7 @@
 //! | [`options`], [`origin`] | Flags, variables and the file; `--from` |
 //! | `machine`, `driver`, `board` | The start, the thread that runs the controller, and what other threads share with it |
 //! | `adapter` | What differs with shards |
-//! | `roles`, `observe`, `orders`, `logins` | Starting, reading and changing the roles |
+//! | `roles`, `observe`, `clocks`, `orders`, `logins` | Starting, reading and changing the roles |
 //! | [`file`], `disk`, `repair` | The directory, the test of its disk, and damaged files |
 //! | `contact`, `http`, `notice` | Asking the other machines; the endpoint, and the balancers that poll it |
 //! | `moving` | The I/O of a move |
@@ -15,6 +15,7 @@
 
 mod adapter;
 mod board;
+mod clocks;
 mod contact;
 mod disk;
 mod driver;

@@ -1,5 +1,6 @@
 //! Reads the state of this machine and its roles.
 
+use crate::clocks::Clocks;
 use crate::disk::DiskProbe;
 use crate::roles::Roles;
 use config::MaxmemoryPolicy;
@@ -14,34 +15,12 @@ use stdx::MonoMs;
 
 /// How long a port must be down, beyond `down-after-milliseconds`.
 pub const SILENT_MS: u64 = 3000;
-/// A slower reply says too little about the time.
-const ROUND_TRIP_MS: u64 = 1000;
-
-/// A clock that is never set, and goes on during a suspend.
-pub fn boot_ms() -> u64 {
-    os::sys::boottime_us() / 1000
-}
-
-/// Another machine's wall clock less [`boot_ms`]. It stays valid when that machine fails, and when this one's clock is set.
-#[derive(Clone, Copy)]
-pub struct PeerClock(u64);
-
-impl PeerClock {
-    /// For a reply that has just arrived.
-    pub fn read(asked_ms: u64, told_ms: u64) -> Option<PeerClock> {
-        (boot_ms() - asked_ms <= ROUND_TRIP_MS).then_some(PeerClock(told_ms.wrapping_sub(asked_ms)))
-    }
-
-    fn seconds_behind(self) -> i64 {
-        crate::unix_ms().wrapping_sub(self.0).wrapping_sub(boot_ms()) as i64 / 1000
-    }
-}
 
 /// Keeps what cannot be read at one instant.
 pub struct Observer {
     disk: DiskProbe,
     tls: Arc<Tls>,
-    clocks: BTreeMap<Id, PeerClock>,
+    pub clocks: Clocks,
     /// Since when each port has been down, by machine, process and port.
     down_since: BTreeMap<(Id, Id, u16), MonoMs>,
     backup_empty_since: Option<MonoMs>,
@@ -52,14 +31,10 @@ impl Observer {
         Observer {
             disk,
             tls,
-            clocks: BTreeMap::new(),
+            clocks: Clocks::default(),
             down_since: BTreeMap::new(),
             backup_empty_since: None,
         }
-    }
-
-    pub fn note_clock(&mut self, id: Id, clock: PeerClock) {
-        self.clocks.insert(id, clock);
     }
 
     /// What the roles report now.
@@ -76,13 +51,11 @@ impl Observer {
                 self.watch_ports(now, &report.status, &others);
             }
         }
-        self.clocks.retain(|id, _| others.iter().any(|it| it.id == *id));
         let vitals = health.vitals.get_or_insert_default();
         self.disk.describe(vitals);
         vitals.is_stopping = roles.is_stopping;
 
-        vitals.clock_ahead =
-            self.clocks.iter().map(|(id, it)| (*id, it.seconds_behind())).collect();
+        vitals.clock_ahead = self.clocks.ahead_of(&others);
         let failing =
             self.down_since.iter().map(|((id, _, port), since)| (*id, *port, now.since(*since)));
         vitals.silent_ports = silent_ports(&Vec::from_iter(failing), SILENT_MS);

@@ -5,7 +5,7 @@ use crate::view::{ReplicaSet, View};
 use crate::wire::{Card, Code, Machine, Vitals, show_id};
 
 /// A clock that differs from most others by more is wrong.
-const CLOCK_SECS: u64 = 5;
+pub(crate) const CLOCK_SECS: u64 = 5;
 const DAY_SECS: u64 = 86_400;
 const CERTIFICATE_SECS: u64 = 14 * DAY_SECS;
 

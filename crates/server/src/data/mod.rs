@@ -82,6 +82,11 @@ impl Server {
         self.shared.clone()
     }
 
+    /// The clock by which it expires keys.
+    pub fn clock(&self) -> &crate::clock::WallClock {
+        &self.tools.system.clock
+    }
+
     /// Its probes and metrics.
     pub fn endpoint(&self) -> Arc<dyn Source> {
         Arc::clone(&self.endpoint)

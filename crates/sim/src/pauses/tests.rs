@@ -111,3 +111,26 @@ fn a_master_that_was_not_replaced_goes_on_at_once() {
         assert!(ms < 600, "{}{shape:?}: {ms} ms", scene.world.log_text());
     }
 }
+
+#[test]
+fn keys_expire_by_the_time_of_most_machines() {
+    const HOURS_MS: i64 = 7_200_000;
+    for shape in [Group, Shard] {
+        let mut scene = Scene::new(1, shape);
+        let (master, replica) = (scene.hosts[0], scene.hosts[1]);
+        let ttl = |scene: &mut Scene, key| {
+            scene.world.run_ms(5000);
+            scene.call(replica, &["TTL", key]).as_i64().unwrap()
+        };
+        scene.call(replica, &["SET", "session", "1", "EX", "3600"]);
+        scene.world.step_clock(master, HOURS_MS);
+        assert_eq!(ttl(&mut scene, "session"), 3595);
+        scene.call(replica, &["SET", "lock", "1", "EX", "10"]);
+        scene.world.step_clock(master, -HOURS_MS);
+        assert_eq!(ttl(&mut scene, "lock"), 5);
+        // As after a pause of every VM.
+        scene.hosts.clone().into_iter().for_each(|host| scene.world.step_clock(host, HOURS_MS));
+        assert_eq!(ttl(&mut scene, "session"), -2);
+        scene.world.assert_clean();
+    }
+}
