@@ -401,8 +401,9 @@ impl Formation {
     pub fn step(&mut self, now: MonoMs, health: Health) {
         self.follow_shards(&health);
         // The other machines' verdicts must not trail what a tool reads here.
-        let standing =
-            |it: &Health| (it.is_copy(), it.is_serving(), it.is_spare(), it.can_save(), it.voters);
+        let standing = |it: &Health| {
+            (it.is_copy(), it.is_serving(), it.is_spare(), it.can_save(), it.voters, it.copies)
+        };
         self.version += u64::from(standing(&health) != standing(&self.health));
         (self.now, self.health) = (now, health);
         let (before, view) =

@@ -5,7 +5,7 @@ use crate::disk::DiskProbe;
 use crate::roles::Roles;
 use config::MaxmemoryPolicy;
 use group::formation::Formation;
-use group::wire::{Health, Id, Machine, RECORD_SETTINGS, Sample, Vitals};
+use group::wire::{Health, Id, InSyncSet, Machine, RECORD_SETTINGS, Sample, Vitals};
 use node::Node;
 use runtime::tls::Tls;
 use sentinel::{GroupReport, MasterStatus};
@@ -150,6 +150,10 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
             config.maxmemory_policy,
             AllkeysLfu | AllkeysLrm | AllkeysLru | AllkeysRandom
         ),
+        in_sync: record.filter(|it| it.is_on).map(|it| InSyncSet {
+            stamp: [it.ballot.generation, it.ballot.epoch, it.version],
+            incarnations: it.members.iter().map(|member| member.incarnation).collect(),
+        }),
         voters: record.map_or(0, |it| it.voters.len().max(it.next_voters.len())),
         loss: record.filter(|it| it.loss_epoch > 0).map(|it| [it.ballot.generation, it.loss_epoch]),
         backup_age: backup.map(|point| crate::unix_ms().saturating_sub(point.0 as u64) / 1000),

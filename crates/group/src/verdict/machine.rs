@@ -11,7 +11,7 @@ const CERTIFICATE_SECS: u64 = 14 * DAY_SECS;
 
 pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
     let set = view.set(machine.shard());
-    let Some(Card { health, .. }) = view.card(machine.id) else {
+    let Some(card @ Card { health, .. }) = view.card(machine.id) else {
         let text = match removal(view, machine) {
             _ if view.is_hidden(machine) => format!(
                 "does not answer on port {}, although its data port does. Check the firewall.",
@@ -26,7 +26,9 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
     };
     let no_copy =
         |why| Finding::failure(Code::NoCopy, &format!("does not count as a copy: {why}."));
-    let mut found = Vec::from_iter(health.why_no_copy().map(no_copy));
+    let left_out =
+        || set.is_left_out(card).then_some("the master has removed it from the in-sync set");
+    let mut found = Vec::from_iter(health.why_no_copy().or_else(left_out).map(no_copy));
     found.extend(health.vitals.as_ref().and_then(disk_error));
     let is_stopping = health.vitals.as_ref().is_some_and(|it| it.is_stopping);
     found.extend(is_stopping.then(|| Finding::failure(Code::Stopping, "is shutting down.")));

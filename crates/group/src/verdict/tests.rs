@@ -46,6 +46,30 @@ fn a_machine_that_cannot_vote_or_take_over_is_a_failure() {
 }
 
 #[test]
+fn the_latest_record_outranks_what_a_machine_says_of_itself() {
+    let know = |group: &mut Group, id, epoch, members: &[u64]| {
+        let set = crate::wire::InSyncSet { stamp: [1, epoch, 0], incarnations: members.into() };
+        (group.vitals(id).incarnation, group.vitals(id).in_sync) = (10 + id, Some(set));
+    };
+    let replaced = check("degraded no-copy few-machines", |it| {
+        know(it, 0, 1, &[10, 11, 12]);
+        [1, 2].into_iter().for_each(|id| know(it, id, 2, &[11, 12]));
+        (it.health(0).offset, it.health(1).is_master) = (1, true);
+    });
+    assert_eq!(replaced.view().set(None).serving().map(|it| it.me.id), Some(1));
+    // The third machine runs an older release.
+    check("degraded no-copy few-machines", |it| {
+        [0, 1].into_iter().for_each(|id| know(it, id, 1, &[10, 11]));
+        it.vitals(2).incarnation = 12;
+    });
+    // The master's card is older than that of the machine that has just joined.
+    check("ok", |it| {
+        [0, 1].into_iter().for_each(|id| know(it, id, 1, &[10, 11]));
+        know(it, 2, 2, &[10, 11, 12]);
+    });
+}
+
+#[test]
 fn choices_and_unknown_facts_only_warn() {
     check("ok async", |it| it.health(0).is_sync = false);
     check("ok min-copies", |it| it.health(0).min_copies = 3);

@@ -1,7 +1,7 @@
 //! The machines that hold the same data. What differs between a shard and a plain group is read here, so that rules need not ask.
 
 use super::{Phase, View};
-use crate::wire::{Card, Id, Lead, Machine, ShardId, Verification};
+use crate::wire::{Card, Id, InSyncSet, Lead, Machine, ShardId, Verification};
 use membership::Reason;
 
 /// A shard, or all machines of a plain group.
@@ -44,7 +44,7 @@ impl<'a> ReplicaSet<'a> {
 
     /// The master, if it accepts writes.
     pub fn serving(self) -> Option<&'a Card> {
-        self.master().filter(|card| card.health.is_serving())
+        self.master().filter(|card| card.health.is_serving() && !self.is_left_out(card))
     }
 
     /// The machine with the best claim to be the master, whether or not it accepts writes.
@@ -54,7 +54,12 @@ impl<'a> ReplicaSet<'a> {
         }
         let masters = self.cards().filter(|card| card.health.is_master);
         masters.max_by_key(|card| {
-            (card.health.is_serving(), card.health.is_member, card.health.offset)
+            (
+                !self.is_left_out(card),
+                card.health.is_serving(),
+                card.health.is_member,
+                card.health.offset,
+            )
         })
     }
 
@@ -90,8 +95,29 @@ impl<'a> ReplicaSet<'a> {
             Some(layout) => {
                 layout.machine(id).is_some_and(|it| it.is_copy && it.shard == self.shard)
             }
-            None => self.view.card(id).is_some_and(|card| card.health.is_copy()),
+            None => self
+                .view
+                .card(id)
+                .is_some_and(|card| card.health.is_copy() && !self.is_left_out(card)),
         }
+    }
+
+    /// Whether a machine of a plain group takes itself for a member, although a later record than its own lacks it.
+    pub fn is_left_out(self, card: &Card) -> bool {
+        let is_claimed = card.health.is_member && self.view.layout().is_none();
+        let Some(own) = card.health.vitals.as_ref().filter(|_| is_claimed) else { return false };
+        let known = self.cards().filter_map(|it| it.health.vitals.as_ref()?.in_sync.as_ref());
+        // An older release does not tell its record, so only the master's can be trusted to be as late.
+        let is_later = |set: &InSyncSet| match &own.in_sync {
+            Some(its) => set > its,
+            None => self.cards().any(|it| {
+                it.health.is_serving()
+                    && it.health.vitals.as_ref().is_some_and(|it| it.in_sync.as_ref() == Some(set))
+            }),
+        };
+        known.max().is_some_and(|set| {
+            own.incarnation != 0 && is_later(set) && !set.incarnations.contains(&own.incarnation)
+        })
     }
 
     /// The cards of its copies.

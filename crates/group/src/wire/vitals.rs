@@ -7,6 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The generation and epoch that began without a complete copy.
 pub type Loss = [u64; 2];
 
+/// The members of a sync record. A later record ranks higher.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InSyncSet {
+    /// The record's generation, epoch and version.
+    pub stamp: [u64; 3],
+    /// The members.
+    pub incarnations: Vec<Id>,
+}
+
 /// Facts only: the verdict decides what they mean.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,6 +41,9 @@ pub struct Vitals {
     pub set_aside_bytes: u64,
     /// Its data node's incarnation, in sync mode.
     pub incarnation: Id,
+    /// The newest committed record that it knows. Releases before 0.5.0 do not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_sync: Option<InSyncSet>,
     /// On a master: the incarnations that limp, which may include its own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub limping: Vec<Id>,

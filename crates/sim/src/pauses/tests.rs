@@ -134,3 +134,29 @@ fn keys_expire_by_the_time_of_most_machines() {
         scene.world.assert_clean();
     }
 }
+
+#[test]
+fn no_machine_says_ok_before_a_replaced_master_is_a_copy_again() {
+    let mut scene = Scene::new(1, Group);
+    for _ in 0..3 {
+        let others = scene.hosts[1..].to_vec();
+        scene.hit(CutOff, scene.hosts[0]);
+        scene.world.run_ms(4000);
+        scene.world.heal_all();
+        let says_ok = |world: &World, host: &HostId| {
+            world
+                .sim
+                .inspect(*host, Service::verdict)
+                .is_some_and(|it| it.state == group::verdict::State::Ok)
+        };
+        scene
+            .world
+            .expect(RECOVERY_MS, "ok", |world| others.iter().any(|host| says_ok(world, host)));
+        let info = topology::Info::parse(&topology::text(
+            &scene.call(others[0], &["INFO", "replication"]),
+        ));
+        assert_eq!(info.get("sync_copies"), "3", "{}", scene.world.log_text());
+        scene.settle();
+    }
+    scene.world.assert_clean();
+}
