@@ -13,6 +13,7 @@ mod clock_step;
 mod isolation;
 mod logging;
 mod readings;
+mod reload;
 mod response;
 mod steps;
 #[cfg(test)]
@@ -23,6 +24,7 @@ mod users;
 pub use action::{Action, At, ClusterAction, Command, Level, Logins, Publication, SentinelAction};
 pub use clock_step::{ClockChoice, ClockStep};
 pub use readings::{Monitored, Options, Readings, Standing};
+pub use reload::reload_objection;
 pub use upkeep::DOWN_AFTER_MS;
 
 use crate::formation::{Answer, Formation, Input};

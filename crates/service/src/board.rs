@@ -21,6 +21,7 @@ pub enum Event {
     Clock(Id, PeerClock),
     /// The data node cannot load these files, and waits until it is told that they are gone.
     Damaged(Damage, Sender<()>),
+    Reload,
     Stop(Signal),
     RoleEnded,
 }

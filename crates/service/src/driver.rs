@@ -8,6 +8,7 @@ use crate::moving::Moving;
 use crate::observe::Observer;
 use crate::options::ACK_TIMEOUT;
 use crate::orders::Orders;
+use crate::reload::Reload;
 use crate::repair::Repair;
 use crate::roles::{self, Roles};
 use crate::{EXIT_BAD_INPUT, Options, file, lock, logins, now};
@@ -32,6 +33,9 @@ pub struct Driver {
     adapter: Box<dyn Adapter>,
     moving: Moving,
     repair: Option<Repair>,
+    tls: Arc<Tls>,
+    /// Present with TLS.
+    reload: Option<Reload>,
     orders: Orders,
     logins: logins::Installed,
     disk: DiskProbe,
@@ -74,6 +78,10 @@ impl Driver {
                 .roster
                 .as_ref()
                 .and_then(|_| Repair::of_state_files(now(), options, saved.id)),
+            tls: Arc::clone(tls),
+            reload: options
+                .has_tls()
+                .then(|| Reload::new(server::io::tls::options(&options.config))),
             orders: Orders::new(
                 options.local(options.data_port),
                 options.connection(tls),
@@ -160,6 +168,7 @@ impl Driver {
                 self.repair = Some(Repair::new(now(), &self.options, vec![damage], Some(done)));
             }
             Event::Wake => {}
+            Event::Reload => self.reload.iter_mut().for_each(Reload::request),
             Event::Clock(id, clock) => self.observer.clocks.note(id, clock),
             Event::UsersChanged => self.has_new_users = true,
             Event::Stop(signal) => {
@@ -185,6 +194,13 @@ impl Driver {
     fn step(&mut self) -> Result<(), String> {
         let (local, roles) = (self.read(), self.roles());
         let mut health = self.observer.health(local.now, &roles, self.controller.formation());
+        if let Some(reload) = &mut self.reload {
+            if reload.step(&self.controller.formation().member_cards()) {
+                server::io::tls::reload(&self.tls, &self.options.config);
+                roles.signal(Signal::Reload);
+            }
+            reload.describe(health.vitals.get_or_insert_default());
+        }
         if let Some(data) = &roles.data {
             let machines = self.saved().roster.as_ref().map_or(1, |it| it.active().count());
             self.observer.clocks.guard(data.role().clock(), machines);

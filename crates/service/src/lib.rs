@@ -10,6 +10,7 @@
 //! | `roles`, `observe`, `clocks`, `orders`, `logins` | Starting, reading and changing the roles |
 //! | [`file`], `disk`, `repair` | The directory, the test of its disk, and damaged files |
 //! | `contact`, `http`, `notice` | Asking the other machines; the endpoint, and the balancers that poll it |
+//! | `reload` | New certificates |
 //! | `moving` | The I/O of a move |
 //! | [`operator`] | The tool's side: it runs an operation against a group |
 
@@ -33,6 +34,7 @@ pub mod operator;
 pub mod options;
 mod orders;
 pub mod origin;
+mod reload;
 mod repair;
 mod roles;
 

@@ -20,7 +20,6 @@ use topology::{Address, Login};
 /// A running machine.
 pub struct Service {
     options: Arc<Options>,
-    tls: Arc<Tls>,
     roles: Arc<Mutex<Roles>>,
     board: Arc<Mutex<Board>>,
     events: Sender<Event>,
@@ -68,11 +67,8 @@ impl Role for Service {
                 runtime::end(1);
             }
             Signal::Terminate | Signal::Interrupt => _ = self.events.send(Event::Stop(signal)),
-            Signal::Reload => {
-                server::io::tls::reload(&self.tls, &self.options.config);
-                roles.signal(signal);
-            }
-            Signal::ChildExited => roles.signal(signal),
+            Signal::Reload if self.options.has_tls() => _ = self.events.send(Event::Reload),
+            Signal::Reload | Signal::ChildExited => roles.signal(signal),
         }
     }
 }
@@ -145,7 +141,7 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
             driver.run(&inbox);
             drop(claim);
         })?;
-        Ok(Service { options, tls, roles, board, events })
+        Ok(Service { options, roles, board, events })
     })
 }
 

@@ -18,6 +18,7 @@ mod version1;
 pub use channel::{Channel, Wire};
 pub use settings::{
     ClientAuth, ClientOptions, ClientSettings, Files, ServerOptions, ServerSettings, Settings,
+    Trust,
 };
 pub use trust::WRONG_NAME;
 

@@ -3,6 +3,7 @@
 use crate::certificate::Certificate;
 use crate::ciphers;
 use crate::pem::Pem;
+use crate::policy::Purpose;
 use crate::tickets::Sessions;
 use crate::trust::{Clients, Names, Servers, Trusted};
 use rustls::client::Resumption;
@@ -126,6 +127,17 @@ pub struct Settings {
     pub notes: Vec<String>,
     /// When the first of its own certificates expires, in Unix seconds.
     pub expires: u64,
+    /// The error says why a server with the same files would refuse this one.
+    pub trust: Result<Trust, String>,
+}
+
+/// What decides whether two servers accept each other, as public keys.
+#[derive(Clone, Debug)]
+pub struct Trust {
+    /// Those at which a peer's chain must end.
+    pub roots: Vec<Vec<u8>>,
+    /// Those of each own chain that peers verify.
+    pub chains: Vec<Vec<Vec<u8>>>,
 }
 
 impl Settings {
@@ -172,6 +184,16 @@ impl Settings {
         };
         let trusted = trusted?;
         let lacks_root = trusted.lacks_root();
+        let shown = [(&for_clients, Purpose::Server), (&for_servers, Purpose::Client)];
+        let chains = shown[..1 + usize::from(asks)].iter().map(|(own, purpose)| {
+            let algorithms = &provider.signature_verification_algorithms;
+            trusted.verify_own(&own.cert, *purpose, algorithms).map_err(|why| why.0)
+        });
+        let trust = chains
+            .collect::<Result<_, _>>()
+            .map(|chains| Trust { roots: trusted.root_keys(), chains });
+        let [for_clients, for_servers] =
+            [for_clients, for_servers].map(|own| Arc::new(SingleCertAndKey::from(own)));
         let server = server(options, &versions, &provider, for_clients, trusted.clone(), now)
             .map_err(mismatch)?;
         let client =
@@ -185,6 +207,7 @@ impl Settings {
             server: ServerSettings(Arc::new(server)),
             client,
             notes,
+            trust,
             expires: server_expires.min(client_expires),
         })
     }
@@ -238,8 +261,8 @@ impl ClientSettings {
             (false, false) => Some(
                 Identity { cert: &options.cert, key: &options.key, password: b"" }
                     .load(files, &provider, trusted.as_ref())
-                    .map_err(|why| format!("Invalid client certificate ({why})"))?
-                    .0,
+                    .map(|(own, _)| Arc::new(own.into()))
+                    .map_err(|why| format!("Invalid client certificate ({why})"))?,
             ),
             _ => return Err("Client cert and key must both be specified or skipped".into()),
         };
@@ -322,7 +345,7 @@ impl Identity<'_> {
         files: &dyn Files,
         provider: &CryptoProvider,
         trusted: Option<&Trusted>,
-    ) -> Result<(Arc<SingleCertAndKey>, u64), String> {
+    ) -> Result<(Arc<CertifiedKey>, u64), String> {
         let Identity { cert, key, password } = *self;
         let read = |path: &str| files.read(path).map(|bytes| Pem { path: path.to_owned(), bytes });
         let mut chain = read(cert)
@@ -345,7 +368,7 @@ impl Identity<'_> {
                 trusted.intermediates_for(&leaf, &provider.signature_verification_algorithms),
             );
         }
-        Ok((Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, private))), leaf.not_after))
+        Ok((Arc::new(CertifiedKey::new(chain, private)), leaf.not_after))
     }
 }
 

@@ -103,6 +103,31 @@ impl Trusted {
         chain[1..].iter().filter(|one| !one.is_root()).map(|one| one.der.clone()).collect()
     }
 
+    /// The public keys at which chains end.
+    pub(crate) fn root_keys(&self) -> Vec<Vec<u8>> {
+        self.roots.iter().map(|root| root.public_key.clone()).collect()
+    }
+
+    /// Verifies our own chain as a peer with these CAs would. Returns the public keys in it and above it.
+    pub(crate) fn verify_own(
+        &self,
+        chain: &[CertificateDer<'_>],
+        purpose: Purpose,
+        algorithms: &WebPkiSupportedAlgorithms,
+    ) -> Result<Vec<Vec<u8>>, Refused> {
+        self.verify(&chain[0], &chain[1..], purpose, UnixTime::now(), algorithms)?;
+        let mut keys = Vec::new();
+        for one in chain.iter().filter_map(|der| Certificate::parse(der)) {
+            let above = self.chain_of(
+                &one,
+                |child, issuer| child.is_signed_by(issuer, algorithms.all),
+                |_, _| (),
+            );
+            keys.extend(above.iter().map(|it| it.public_key.clone()));
+        }
+        Ok(keys)
+    }
+
     /// Verifies a peer's certificate, with the further ones that it has `sent`.
     fn verify(
         &self,

@@ -32,6 +32,7 @@ pub(super) fn all(view: &View) -> Vec<Finding> {
     notes.extend(old_secrets(view));
     notes.extend(view.cards().filter_map(set_aside));
     notes.extend(view.cards().filter_map(foreign_file));
+    notes.extend(view.cards().filter_map(refused_reload));
     notes.extend(view.sets().into_iter().filter_map(|set| out_of_memory(set.serving()?)));
     notes
 }
@@ -88,6 +89,19 @@ pub fn old_secrets(view: &View) -> Vec<Finding> {
         Finding::note(Code::OldSecret, &text).about(machine)
     };
     late.map(note).collect()
+}
+
+fn refused_reload(card: &Card) -> Option<Finding> {
+    let vitals = card.health.vitals.as_ref()?;
+    let remedy = match vitals.next_trust {
+        Some(_) => "It takes the new files once the other machines have matching ones.",
+        None => "Correct the files, and send it SIGHUP again.",
+    };
+    let text = format!(
+        "has kept its old TLS certificates. {} {remedy} Do not restart it before then.",
+        vitals.refused_reload.as_ref()?
+    );
+    Some(Finding::note(Code::RefusedReload, &text).about(&card.me))
 }
 
 fn foreign_file(card: &Card) -> Option<Finding> {

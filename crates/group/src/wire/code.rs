@@ -47,6 +47,7 @@ stdx::word_enum! {
         Replaced = "replaced",
         SetAside = "set-aside",
         ForeignFile = "foreign-file",
+        RefusedReload = "refused-reload",
         OtherGroup = "other-group",
     }
 }

@@ -17,6 +17,16 @@ pub struct InSyncSet {
     pub incarnations: Vec<Id>,
 }
 
+/// A machine's TLS certificates, as short hashes of public keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Trust {
+    /// The CAs that it trusts.
+    pub roots: BTreeSet<String>,
+    /// Each of its own chains that the other machines verify.
+    pub chains: Vec<BTreeSet<String>>,
+}
+
 /// Facts only: the verdict decides what they mean.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -70,4 +80,13 @@ pub struct Vitals {
     pub is_backup_empty: bool,
     /// The seconds until its TLS certificate expires.
     pub certificate_left: Option<u64>,
+    /// Its certificates in force. Releases before 0.5.0 do not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trust: Option<Trust>,
+    /// Those that it will take as soon as the other machines accept them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_trust: Option<Trust>,
+    /// Why it has kept its certificates at the last SIGHUP.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_reload: Option<String>,
 }
