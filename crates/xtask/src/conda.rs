@@ -19,6 +19,7 @@ pub struct Tool {
 pub const ACTIONLINT: Tool =
     Tool { program: "actionlint", package: "actionlint", version: "1.7.12" };
 pub const HELM: Tool = Tool { program: "helm", package: "kubernetes-helm", version: "4.2.0" };
+pub const ETCD_VERSION: &str = "3.4.16";
 pub const MDBOOK: Tool = Tool { program: "mdbook", package: "mdbook", version: "0.5.2" };
 
 impl Tool {
@@ -74,7 +75,7 @@ pub fn test_tools(tier: Tier) -> Result<Vec<PathBuf>> {
     if tier.is_long() {
         packages.extend([
             ("kubernetes-server", "1.34.3"),
-            ("etcd", "3.4.16"),
+            ("etcd", ETCD_VERSION),
             ("seaweedfs", "4.18"),
         ]);
         for version in OLDER_KUBERNETES {

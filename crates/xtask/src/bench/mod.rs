@@ -16,6 +16,7 @@ mod load;
 mod memory;
 mod mixes;
 mod pages;
+mod pauses;
 mod peers;
 mod probe;
 mod replay;
@@ -47,7 +48,7 @@ use crate::{e2e, paths, recipe};
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, replay, subscribers, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, replay, subscribers, pauses, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -110,6 +111,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("router", router::run),
     ("replay", replay::run),
     ("subscribers", subscribers::run),
+    ("pauses", pauses::run),
     ("scrape", scrape::run),
     ("durability", durability::run),
     ("big-values", big_values::run),
@@ -160,6 +162,9 @@ pub fn run(options: &Options) -> Result<()> {
     if is_wanted("router") {
         router::install()?;
     }
+    if is_wanted("pauses") {
+        pauses::install()?;
+    }
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let isolated = std::env::var_os(OWN_NETWORK).is_some();
@@ -198,7 +203,7 @@ pub fn run(options: &Options) -> Result<()> {
     // These do not time the filling of large data sets.
     if !setting.quick
         && !chosen.iter().all(|(name, _)| {
-            matches!(*name, "peers" | "sync-mode" | "router" | "replay" | "subscribers")
+            matches!(*name, "peers" | "sync-mode" | "router" | "replay" | "subscribers" | "pauses")
         })
     {
         touch_memory()?;
