@@ -2,6 +2,8 @@
 //!
 //! A confirmation waits for every shard, so that PUBLISH counts the subscriber from then on, and UNSUBSCRIBE and PING follow the
 //! messages that were published before them. A shard that stays silent loses its feed, and catches up on the next one.
+//!
+//! The client's own SUBSCRIBE, which PUBSUB counts, waits for the other shards too. So whoever has counted a subscriber can reach it.
 
 use super::feed::{Feed, Listening, Mirror, Purpose};
 use super::wanted::{Change, TOPICS, Verb, Wanted, may_be_notified};
@@ -74,7 +76,7 @@ impl Subscriber {
     pub fn is_held(&self, cx: &Context, links: &[Link]) -> bool {
         let is_connecting = |link: &Link| Some(link.id) == self.home && !link.has_served;
         self.wanted.changes.front().is_some_and(|change| {
-            self.own.sent < change.serial
+            (self.own.sent < change.serial && !self.awaits_mirrors(cx, change))
                 || links.iter().any(is_connecting)
                 || (!self.follows_shards(cx) && self.lacks_events(cx, change))
         })
@@ -103,10 +105,10 @@ impl Subscriber {
         }
         if self.is_changing() && !cx.topology.is_paused() {
             self.mirror_changes();
+            self.give_up_on_silence(cx, links, alarm);
             if alarm.is_due(cx, self.own.send_at) {
                 while self.send_own(cx).is_some() {}
             }
-            self.give_up_on_silence(cx, links, alarm);
         }
         self.stuck_since.take_if(|_| !is_reading);
         self.await_barrier(cx, links, alarm);
@@ -215,9 +217,19 @@ impl Subscriber {
         }
     }
 
-    /// Sends the next change as the client's own command. `None` if there is none, or a link for it is missing.
+    /// Whether a SUBSCRIBE or PSUBSCRIBE may still miss the messages of a shard other than its home, whose mirror it follows on one link.
+    fn awaits_mirrors(&self, cx: &Context, change: &Change) -> bool {
+        let home = self.index_of(self.home).map(|at| self.feeds[at].node);
+        matches!(change.verb, Verb::Subscribe(Topic::Channel | Topic::Pattern))
+            && self.follows_shards(cx)
+            && home.is_some()
+            && self.awaited_shards(cx, change.serial).any(|node| Some(node) != home)
+    }
+
+    /// Sends the next change as the client's own command. `None` if there is none, or it has to wait for a link or a mirror.
     fn send_own(&mut self, cx: &Context) -> Option<()> {
-        let change = self.wanted.after(self.own.sent).next()?;
+        let change =
+            self.wanted.after(self.own.sent).next().filter(|it| !self.awaits_mirrors(cx, it))?;
         let (serial, verb, mut unused) = (change.serial, change.verb, vec![0xff]);
         let mut names = Vec::from_iter(change.names());
         if let (Verb::Unsubscribe(topic), true) = (verb, serial <= self.own.repeated) {

@@ -214,20 +214,36 @@ fn a_successor_without_positions_is_a_gap_and_so_is_each_later_loss() {
 fn a_silent_shard_delays_a_whole_pipeline_by_one_second() {
     let mut rig = Rig::subscribed(shards());
     rig.client("unsubscribe news, subscribe result");
-    let answers =
-        [frame::OK, frame::OK, &encode("unsubscribe news 0"), &encode("subscribe result 1")]
-            .concat();
+    let answers = [frame::OK, frame::OK, &encode("unsubscribe news 0")].concat();
     rig.node(1, [answers, position(4, "message result x")].concat());
     rig.wait(999);
     assert!(rig.heard().is_empty());
+    rig.adapt = |link| link.health = crate::session::link::Health::Connecting;
     rig.wait(1);
+    rig.node(1, encode("subscribe result 1"));
     assert_eq!(rig.heard(), ["unsubscribe news 0", "subscribe result 1", "message result x"]);
+    rig.link(2).health = crate::session::link::Health::Serving;
+    rig.step();
     let asked = [
         "ROUTER MISSED 7 3 9999 11000 subscribe news",
         "ROUTER FEED 9999 subscribe result",
         "ROUTER LISTEN 9999",
     ];
     assert_eq!(rig.sent(2)[1..], asked);
+}
+
+#[test]
+fn no_master_counts_a_subscriber_before_every_shard_sends_it_messages() {
+    let mut rig = Rig::subscribed(shards());
+    rig.sent(1);
+    rig.client("subscribe result");
+    rig.node(1, frame::OK);
+    assert_eq!(rig.sent(1), ["ROUTER FEED 0 subscribe result"]);
+    assert!(!rig.subscriber.is_held(&rig.cx, &rig.links));
+    rig.node(2, frame::OK);
+    assert_eq!(rig.sent(1), ["subscribe result"]);
+    rig.node(1, encode("subscribe result 2"));
+    assert_eq!(rig.heard(), ["subscribe result 2"]);
 }
 
 #[test]
