@@ -79,7 +79,7 @@ def test_a_server_ends_although_the_reader_never_returns(world, number, code):
 def test_a_group_serves_and_fails_over_while_no_log_is_read(world):
     machines = plan(world, "--backup-to", world.dir / "archive")
     pipes = [Pipe(machine.dir / "pipe") for machine in machines]
-    for machine, pipe in zip(machines, pipes):
+    for machine, pipe in zip(machines, pipes, strict=True):
         pipe.fill()
         start_into(machine, pipe)
     address = wait_whole(machines)["master"]

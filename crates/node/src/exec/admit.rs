@@ -199,7 +199,9 @@ impl Node {
             if let Some(admission) = self.admit_in_sync_mode(session, command, args) {
                 return admission;
             }
-            if (replica || self.replay.routers.may_hold() || !self.ha.sync_allows_reads())
+            let may_lack_clients =
+                replica || self.role().is_paused() || self.replay.routers.may_hold();
+            if (may_lack_clients || !self.ha.sync_allows_reads())
                 && let Some(admission) = counts::admit(self, worker, session, command, args)
             {
                 return admission;

@@ -48,11 +48,12 @@ pub(crate) fn admit(
         }
         Some(_) => return None,
     };
-    // The routers leave a former master one by one, and reach its successor before it serves.
+    // The routers leave a former master one by one, and reach its successor before it serves. A master that has paused for a
+    // handover can be the last to hear that it has been replaced.
     if session.info.is_router.load(Relaxed) && counts == Counts::Clients {
         if node.turns_routers_away() {
             return Some(Admission::Refuse(CommandError::new(NOT_MASTER)));
-        } else if node.ha.access() == Access::Hold {
+        } else if node.ha.access() == Access::Hold || node.role().is_paused() {
             return Some(Admission::Refuse(NOT_APPOINTED));
         }
     }
