@@ -162,3 +162,24 @@ def test_channels_cost_a_client_no_further_descriptor(world):
     assert resource.prlimit(own.process.pid, resource.RLIMIT_NOFILE) == (1000, 1000)
     clients = [connect(own) for _ in range(600)]
     assert all(client.command("DBSIZE") == 0 for client in clients)
+
+
+def test_a_master_that_has_paused_for_a_handover_counts_no_clients(world):
+    machines = Group(world, "shards", *CALM, "--sync-ack-timeout", 30_000).start().machines
+    is_master = lambda it: it.at(it.data_port, "ROLE")[0] == "master"
+    successor, _, master = sorted(machines, key=is_master)
+    # A login waits for the members, so all connections are opened first.
+    router, admin, writer = master.connect(master.data_port), successor.connect(successor.data_port), connect(master, "GET k")
+    router.command("HELLO", 2, "ROUTER", "AUTH", "default", PASSWORD)
+    admin.command("AUTH", PASSWORD)
+    assert router.command("PUBSUB", "NUMSUB", "news") == [b"news", 0]
+
+    # The successor cannot catch up, so the master stays paused.
+    admin.command("CLIENT", "PAUSE", 30_000, "WRITE")
+    writer.send(encode("SET", "k", "v"))
+    wait_until(lambda: b"keys=1" in router.command("INFO", "keyspace"), "the write has run")
+    assert admin.command("CLUSTER", "FAILOVER") == b"OK"
+    wait_until(lambda: "not-appointed" in str(router.command("PUBSUB", "NUMSUB", "news")), "the count is refused")
+    admin.command("CLIENT", "UNPAUSE")
+    assert writer.read() == b"OK"
+    assert connect(master).command("PUBSUB", "NUMSUB", "news") == [b"news", 0]
