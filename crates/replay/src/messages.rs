@@ -195,7 +195,7 @@ impl Ring {
                 Some(Entry::Message(message)) => {
                     let frames = encode(message, *time);
                     if !frames.is_empty() {
-                        out.extend(wrap(number, &frames));
+                        out.extend(wrap_missed(number, &frames, *time));
                     }
                 }
                 Some(Entry::Barrier(place)) => out.extend(wrap_barrier(number, place)),
@@ -240,6 +240,18 @@ pub fn wrap(position: u64, frames: &[u8]) -> Vec<u8> {
     push.text("position");
     push.integer(position as i64);
     push.bulk(frames);
+    push.into_bytes()
+}
+
+/// The same for a message that a subscriber has missed. Its time tells the router which subscription it belongs to. Routers before
+/// 0.5.0 ignore that element.
+pub(crate) fn wrap_missed(position: u64, frames: &[u8], time: MonoMs) -> Vec<u8> {
+    let mut push = Reply::new(Protocol::Resp3);
+    push.push(4);
+    push.text("position");
+    push.integer(position as i64);
+    push.bulk(frames);
+    push.integer(time.0 as i64);
     push.into_bytes()
 }
 

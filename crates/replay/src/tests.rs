@@ -238,8 +238,9 @@ fn a_subscriber_catches_up_by_position_or_time_or_learns_of_the_gap() {
     host.listen(&replay, Start::Now).unwrap();
     [b"a", b"b"].iter().for_each(|channel| host.publish(&replay, *channel));
     let starts = [Start::After(Place { ring: 7, position: 1 }), Start::Since(MonoMs(11))];
-    assert!(starts.iter().all(|it| host.listen(&replay, *it) == Some(wrap(2, b"b"))));
-    assert_eq!(host.listen(&host.successor(&replay), starts[0]), Some(wrap(2, b"b")));
+    let missed = Some(crate::messages::wrap_missed(2, b"b", host.now()));
+    starts.iter().for_each(|it| assert_eq!(host.listen(&replay, *it), missed));
+    assert_eq!(host.listen(&host.successor(&replay), starts[0]), missed);
     assert_eq!(host.listen(&replay, Start::After(Place { ring: 8, position: 1 })), None);
     (0..10).for_each(|_| host.publish(&replay, b"c"));
     for master in [&host.successor(&replay), &replay] {

@@ -79,6 +79,8 @@ pub struct Subscriber {
     /// A shard keeps no messages, so the client gets all of them from the bus until it has no subscription left.
     uses_bus: bool,
     ended: ended::Ended,
+    /// The last change that was mirrored on a feed which has ended.
+    lost_mirror: u64,
     /// Masters that a change has waited for in vain.
     late: Vec<SocketAddr>,
     /// Since when a barrier holds messages back.
@@ -268,6 +270,7 @@ impl Subscriber {
         }
         let feed = &self.feeds[at];
         self.home.take_if(|home| *home == feed.link);
+        self.lost_mirror = self.lost_mirror.max(feed.mirrored);
         let had_names = feed.has_own && self.wanted.unplace(feed.link);
         if feed.has_own {
             self.own.has_unplaced = true;

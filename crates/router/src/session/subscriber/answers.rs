@@ -219,10 +219,15 @@ impl Subscriber {
             feed.listening = Listening::No;
             return self.forget_position(cx, at);
         };
-        let Listening::Asked(missed) = std::mem::replace(&mut feed.listening, Listening::Yes)
+        let Listening::Asked(mut missed) = std::mem::replace(&mut feed.listening, Listening::Yes)
         else {
             return;
         };
+        let wanted = &self.wanted;
+        missed.date(|time| {
+            wanted.confirmed
+                + wanted.changes.partition_point(|it| feed.node_time(it.arrived) <= time) as u64
+        });
         let (node, answered, logs_events) = (feed.node, feed.answered, feed.logs_events);
         let (shard, serial) = (feed.shard.clone(), serial.max(answered));
         let known = self.inboxes.iter().position(|it| it.is_of(&shard) && it.has_id(id));

@@ -29,9 +29,20 @@ fn is_early(wanted: &Wanted, item: &Item) -> bool {
         entry.subscribed_by > wanted.confirmed
             && (entry.began.is_none() || entry.subscribed_by <= item.serial)
     };
+    // A message that waited for a later SUBSCRIBE would hold up those behind it, until their own subscriptions had ended.
+    let may_have_caused = |topic: Topic, name: &[u8], entry: &Entry| {
+        item.horizon.is_none_or(|horizon| {
+            let mut earlier = wanted.after(0).take_while(|it| it.serial <= horizon);
+            entry.subscribed_by <= horizon
+                || earlier
+                    .any(|it| it.verb == Verb::Subscribe(topic) && it.names().any(|it| it == name))
+        })
+    };
     let mut names = frame::frames(&item.frames).map(subscription_of);
     !wanted.changes.is_empty()
-        && names.any(|(topic, name)| wanted.get(topic, name).is_some_and(awaits))
+        && names.any(|(topic, name)| {
+            wanted.get(topic, name).is_some_and(|it| awaits(it) && may_have_caused(topic, name, it))
+        })
 }
 
 impl Subscriber {

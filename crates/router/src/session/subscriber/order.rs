@@ -17,6 +17,10 @@ pub struct Item {
     pub after: Option<(u64, u64)>,
     /// The last change that its feed had answered.
     pub serial: u64,
+    /// The last change that can have caused it, if its ring tells that.
+    pub horizon: Option<u64>,
+    /// For a missed message, when it reached the node, by that node's clock.
+    pub time: Option<u64>,
 }
 
 /// A non-negative integer in a reply.
@@ -28,8 +32,14 @@ impl Item {
     pub fn parse(push: &[u8]) -> Option<Item> {
         let mut fields = frame::elements(push).skip(1);
         let (position, third) = (number(fields.next()?)?, fields.next()?);
-        let after = number(third).zip(fields.next().and_then(number));
-        Some(Item { position, after, ..Item::unnumbered(frame::string(third).unwrap_or_default()) })
+        let fourth = fields.next().and_then(number);
+        let (after, time) = (number(third).zip(fourth), fourth.filter(|_| number(third).is_none()));
+        Some(Item {
+            position,
+            after,
+            time,
+            ..Item::unnumbered(frame::string(third).unwrap_or_default())
+        })
     }
 
     pub fn unnumbered(frames: &[u8]) -> Item {
@@ -74,9 +84,11 @@ impl Inbox {
         self.ring.as_ref().is_some_and(|ring| ring.id == id)
     }
 
-    pub fn add(&mut self, item: Item) {
+    pub fn add(&mut self, mut item: Item) {
         self.position = self.position.max(item.position);
         self.ring.iter_mut().for_each(|ring| ring.serial = ring.serial.max(item.serial));
+        item.horizon =
+            self.ring.as_ref().map(|ring| ring.serial.min(item.horizon.unwrap_or(u64::MAX)));
         if item.after.is_some() || !item.frames.is_empty() {
             self.bytes += item.bytes();
             self.waiting.push_back(item);
@@ -86,8 +98,14 @@ impl Inbox {
     /// A new feed has reached `position`. If it has started from a time, some of its `missed` messages may have arrived before.
     pub fn resume(&mut self, ring: Ring, missed: Inbox, position: u64) {
         let known = self.position;
+        self.ring = Some(ring);
         missed.waiting.into_iter().filter(|it| it.position > known).for_each(|it| self.add(it));
-        (self.ring, self.position) = (Some(ring), position);
+        self.position = position;
+    }
+
+    /// Lowers the horizon of each missed message to the last change that had arrived by its time.
+    pub fn date(&mut self, last_change_at: impl Fn(u64) -> u64) {
+        self.waiting.iter_mut().for_each(|item| item.horizon = item.time.map(&last_change_at));
     }
 
     pub fn pop(&mut self) -> Option<Item> {
@@ -148,7 +166,7 @@ mod tests {
                         position: logs[to].len() as u64 + 1,
                         frames,
                         after,
-                        serial: 0,
+                        ..Item::default()
                     });
                 }
                 owner = to;

@@ -70,6 +70,7 @@ impl Subscriber {
         match feed.mirror {
             Mirror::Ring => {
                 resumes
+                    || change.serial <= self.lost_mirror
                     || cx.failover_at >= Some(change.arrived)
                     || cx.now.since(change.arrived) >= precedence::PUBLISH_MS
             }

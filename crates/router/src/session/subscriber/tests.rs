@@ -65,7 +65,10 @@ impl Rig {
         let home = self.subscriber.needs_home().then(|| self.link(1).id);
         self.subscriber.advance(&self.cx, &self.links, home, true, &mut Alarm::default());
         self.subscriber.deliver(&self.cx, 0, Protocol::Resp2, &mut self.output);
-        let actions = std::mem::take(&mut self.subscriber.actions);
+        let mut actions = std::mem::take(&mut self.subscriber.actions);
+        // The subscriber keeps asking for a link that is still connecting.
+        let is_open = |node| self.links.iter().any(|link| link.node == node);
+        actions.retain(|action| !matches!(action, Action::Open(node) if is_open(*node)));
         let has_acted = !actions.is_empty();
         for action in actions {
             match action {

@@ -39,7 +39,9 @@ impl Connection {
                 };
                 for ((channel, time), at) in log.iter().zip(1..).skip(after as usize) {
                     if self.names.get(*channel).is_some_and(|it| since.max(*it) <= *time) {
-                        self.replies.push_back(position(at, &format!("message {channel} {time}")));
+                        let mut push = position(at, &format!("message {channel} {time}"));
+                        push[1] = b'4';
+                        self.replies.push_back([push, format!(":{time}\r\n").into()].concat());
                     }
                 }
                 self.is_listening = true;
@@ -205,7 +207,7 @@ impl World {
 fn pipelined_changes_miss_no_message_whenever_a_link_is_lost() {
     for shape in [Shape::Group, shards()] {
         let mut owed = 0;
-        for seed in 0..300 {
+        for seed in 0..1500 {
             println!("{shape:?}, seed {seed}");
             let rig = Rig::new(shape.clone());
             let logs = vec![Log::new(); rig.cx.topology.masters().len()];
