@@ -166,10 +166,10 @@ def test_channels_cost_a_client_no_further_descriptor(world):
 
 def test_a_master_that_has_paused_for_a_handover_counts_no_clients(world):
     machines = Group(world, "shards", *CALM, "--sync-ack-timeout", 30_000).start().machines
-    is_master = lambda it: it.at(it.data_port, "ROLE")[0] == "master"
-    successor, _, master = sorted(machines, key=is_master)
+    successor, _, master = sorted(machines, key=lambda it: it.at(it.data_port, "ROLE")[0] == "master")
     # A login waits for the members, so all connections are opened first.
-    router, admin, writer = master.connect(master.data_port), successor.connect(successor.data_port), connect(master, "GET k")
+    router, admin = master.connect(master.data_port), successor.connect(successor.data_port)
+    writer = connect(master, "GET k")
     router.command("HELLO", 2, "ROUTER", "AUTH", "default", PASSWORD)
     admin.command("AUTH", PASSWORD)
     assert router.command("PUBSUB", "NUMSUB", "news") == [b"news", 0]
