@@ -243,8 +243,8 @@ fn publish(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         cx.node
             .ha()
             .role_input(role::Input::SentinelSeen { is_direct: cx.session.info.is_sentinel() });
-        // A pause lets hellos through, but nothing may be added to the log.
-        if cx.node.paused(cx.worker.now.unix(), true) {
+        // A pause and the check after a stall let hellos through, but nothing may be added to the log.
+        if cx.node.paused(cx.worker.now.unix(), true) || cx.node.in_sync().is_waking() {
             return send(cx, args, false).map(|_| After::Done);
         }
     }
