@@ -3,7 +3,8 @@
 topology: sentinel
 # async or sync. In sync mode a failover loses no acknowledged write. Empty: async. The topology node always begins in sync mode.
 replicationMode: ""
-# Milliseconds of silence after which a node counts as down. 0: 1000 for the topology node, otherwise 5000.
+# Milliseconds of silence after which a node counts as down. 0: the group's default for the topology node, otherwise 5000.
+# The topology node also takes "auto", which is the default of new groups.
 downAfterMs: 0
 
 image:

@@ -21,7 +21,8 @@ class Machine(Process):
         super().__init__(world, "redoubt", "node", f"machine-{len(world.processes)}", [], host, args)
         self.data_port, self.sentinel_port = free_port(), free_port()
         self.data, self.password, self.peers, self.variables = self.dir / "data", password, [], {}
-        self.file = []
+        # A loaded test machine can be silent for seconds.
+        self.file, self.timeouts = [], ["--down-after-milliseconds", 3000]
         world._add(self)
 
     @property
@@ -35,8 +36,7 @@ class Machine(Process):
         peers = ",".join(getattr(peer, "address", peer) for peer in self.peers)
         binary = RELEASES[self.kind] if self.kind in RELEASES else redoubt_binary()
         words = [binary, "node", *self.file, "--peers", peers, "--dir", self.data, "--threads", 1]
-        # A loaded test machine can be silent for seconds.
-        words += ["--down-after-milliseconds", 3000, *bind, *ports, *self.args]
+        words += [*self.timeouts, *bind, *ports, *self.args]
         return list(map(str, words))
 
     def start(self, wait=False):

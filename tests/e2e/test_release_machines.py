@@ -50,6 +50,20 @@ def test_machines_resume_with_their_data_settings_and_history(world, stored, nam
             assert machine.stop() == 0
 
 
+def test_a_stored_group_keeps_its_timeout_until_it_is_given_auto(world, stored):
+    [facts] = stored("machines-stopped")
+    machines = machines_at(world, facts["first_port"])
+    for timeouts, is_auto in ([], False), (["--down-after-milliseconds", "auto"], True):
+        for machine in machines:
+            machine.timeouts = timeouts
+            machine.start()
+        master = master_of(machines)
+        shown = pairs(master.at(master.sentinel_port, "SENTINEL", "MASTER", "mymaster"))["down-after-milliseconds"]
+        assert shown == ("500" if is_auto else "1000")
+        for machine in machines:
+            assert machine.stop() == 0
+
+
 def test_group_settings(stored):
     facts, master, replica = stored("group-settings")
     for _ in range(2):

@@ -45,7 +45,7 @@ REDOUBT_SPREAD: {{ $.Values.node.spread | join "," | default "none" | quote }}
 {{- if eq .Values.replicationMode "async" }}
 {{- fail "the topology node begins in sync mode: leave replicationMode empty, and use `redoubt group set` to change the mode" }}
 {{- end }}
-{{- with int .Values.downAfterMs }}
+{{- with ternary "auto" (int .Values.downAfterMs) (eq (toString .Values.downAfterMs) "auto") }}
 REDOUBT_DOWN_AFTER_MILLISECONDS: {{ . }}
 {{- end }}
 {{- if not .Values.auth.enabled }}

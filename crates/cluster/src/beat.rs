@@ -125,7 +125,8 @@ impl Cluster {
             let Some(ping) = asked else {
                 continue;
             };
-            if now.since(ping).min(now.since(heard)) > timeout && !node.doubtful() {
+            let is_silent = now.since(ping).min(now.since(heard)) > timeout;
+            if (is_silent || self.is_master_silent(node)) && !node.doubtful() {
                 lost_voter |= node.votes();
                 self.suspect(ix);
             }

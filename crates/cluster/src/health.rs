@@ -63,7 +63,7 @@ impl Cluster {
 
     pub(crate) fn own_report(&self) -> Report {
         let (now, master) = (self.now.mono, self.my_master());
-        let timed_out = |(_, since)| now.since(since) >= self.options.node_timeout;
+        let timed_out = |(_, since)| now.since(since) >= self.trouble_timeout_ms();
         let linked = master.is_some() && self.facts.is_linked;
         let crashed = |master: &Node| {
             !linked

@@ -74,6 +74,7 @@ mod failure;
 mod health;
 mod identity;
 mod links;
+mod liveness;
 mod machine;
 mod managed;
 mod migrate;

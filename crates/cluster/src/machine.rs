@@ -60,6 +60,7 @@ pub struct Cluster {
     pub(crate) guest_of: Option<NodeId>,
     /// See [`Cluster::manage`].
     pub(crate) is_managed: bool,
+    pub(crate) liveness: crate::liveness::Liveness,
     pub(crate) health: Health,
     pub(crate) watch: MasterWatch,
     pub(crate) open_slots: OpenSlots,
@@ -141,6 +142,7 @@ impl Cluster {
             former_address: None,
             guest_of: None,
             is_managed: false,
+            liveness: Default::default(),
             health: Health::default(),
             watch: MasterWatch::default(),
             open_slots: OpenSlots::default(),
@@ -326,6 +328,7 @@ impl Cluster {
     pub(crate) fn begin(&mut self, now: Now) {
         let late = now.mono.since(self.next_cron);
         self.now = now;
+        self.liveness.note_delay(now.mono, late);
         if late <= (self.options.node_timeout / 2).max(500) {
             return;
         }

@@ -112,6 +112,7 @@ impl Cluster {
             self.current_epoch = header.current_epoch;
             self.changed(false);
         }
+        self.note_answer(sender);
         let node = self.node_mut(sender);
         node.data_received = Some(now);
         node.repl_offset = header.offset;

@@ -113,11 +113,10 @@ impl Cluster {
 
     /// Unlike the FAIL flag, this ends as soon as a node is back.
     fn is_silent(&self, node: &Node) -> bool {
+        let is_overdue = |at| self.now.mono.since(at) >= self.options.node_timeout / 2;
         !node.is_answering()
             || (node.doubtful()
-                && node
-                    .ping_sent
-                    .is_some_and(|at| self.now.mono.since(at) >= self.options.node_timeout / 2))
+                && (node.ping_sent.is_some_and(is_overdue) || self.is_master_silent(node)))
     }
 
     /// All nodes, this one included.

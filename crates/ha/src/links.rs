@@ -51,6 +51,8 @@ locked! {
         fn replica_count() -> usize;
         fn follower_count() -> usize;
         fn online_replicas() -> Vec<(String, i64)>;
+        fn online_conns() -> Vec<ConnId>;
+        fn announced(conn: ConnId) -> Option<(String, i64)>;
         fn laggards(now: MonoMs) -> Laggards;
         fn unsent_bytes() -> u64;
         fn stats() -> SyncStats;

@@ -26,6 +26,8 @@ use stdx::MonoMs;
 
 /// Messages that may wait for a driver that is held up. Senders repeat what is dropped.
 const INBOX_MAX: usize = 1024;
+/// See [`SyncStatus::is_returning`].
+const RETURN_MS: u64 = 1500;
 
 /// What a master does with a command that reveals data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +73,8 @@ struct Published {
     /// See [`SyncDriver::proposed_mode`].
     proposed_mode: Option<ReplicationMode>,
     is_member: bool,
+    /// When this incarnation was last in the committed record.
+    listed_at: Option<(Id, MonoMs)>,
     appointment: Option<role::Appointment>,
     successors: Vec<Id>,
     limping: Vec<Id>,
@@ -165,6 +169,8 @@ pub struct SyncStatus {
     pub trouble: Trouble,
     /// This process is in the in-sync set.
     pub is_member: bool,
+    /// It is a replica that has just been left out for a lapse, and is about to return.
+    pub is_returning: bool,
     /// The size of that set.
     pub copies: usize,
     /// This process's incarnation.
@@ -233,7 +239,7 @@ impl Ha<'_> {
         }
     }
 
-    /// Whether this node, as master, removes a limping replica before `sync-ack-timeout`.
+    /// Whether this node, as master, removes a replica that has lapsed or limps before `sync-ack-timeout`.
     pub fn set_drops_limping(&self, drops: bool) {
         self.sync.drops_limping.store(drops, SeqCst);
     }
@@ -319,8 +325,15 @@ impl Ha<'_> {
                 "Wait a moment.",
             )
         };
+        let was_just_listed = |(id, at): (Id, MonoMs)| {
+            id == report.summary.member.incarnation && self.now().since(at) < RETURN_MS
+        };
+        let is_returning = shown.listed_at.is_some_and(was_just_listed)
+            && shown.trouble.as_ref().is_some_and(|it| it.reason == Reason::CatchingUp)
+            && self.repl.is_link_up();
         SyncStatus {
             is_blocked,
+            is_returning,
             trouble: shown.trouble.or(is_blocked.then(starting)).unwrap_or_default(),
             is_member: is_member && !shown.is_outsider,
             copies: shown.copies,

@@ -2,6 +2,7 @@
 
 mod election;
 mod founding;
+mod lapse;
 mod limp;
 mod members;
 mod pace;
@@ -60,6 +61,8 @@ pub struct Facts {
     pub is_leaving: bool,
     /// The offsets that connected replicas have acknowledged, by incarnation.
     pub acks: BTreeMap<Id, u64>,
+    /// The replicas that lack an offset which another has acknowledged: that offset, and the milliseconds beyond their usual delay.
+    pub behind: BTreeMap<Id, (u64, u64)>,
     /// The replicas whose connection this node is too busy to serve.
     pub unserved: BTreeSet<Id>,
     /// See [`Summary::busy_ms`].
@@ -72,7 +75,7 @@ pub struct Facts {
     pub resets_minimum: bool,
     /// `sync-ack-timeout`
     pub ack_timeout_ms: u64,
-    /// A limping replica may be removed before that timeout.
+    /// A replica that has lapsed or limps may be removed before that timeout.
     pub drops_limping: bool,
     /// Why no first record may be written.
     pub obstacle: Option<Trouble>,
@@ -118,6 +121,8 @@ pub struct Agent {
     election: Election,
     founding: Founding,
     members: Members,
+    /// The last tenure under which this node has served.
+    served: Option<Ballot>,
     /// This process's own stalls.
     stalls: limp::Stalls,
     /// See [`Agent::check_tenure`].
@@ -154,6 +159,7 @@ impl Agent {
             election: Election::default(),
             founding: Founding::default(),
             members: Members::default(),
+            served: None,
             stalls: limp::Stalls::default(),
             waking: None,
         }
@@ -267,6 +273,8 @@ impl Agent {
         if self.is_active() {
             self.stalls.note_step(pause);
         }
+        // Before a new tenure can begin: the facts are about the last step's.
+        self.served = self.summary.tenure.filter(|_| facts.is_serving).or(self.served);
         (self.now, self.facts) = (now, facts);
         if self.facts.incarnation != self.proposer.me().incarnation {
             self.proposer.reincarnate(self.facts.incarnation);
@@ -355,6 +363,7 @@ impl Agent {
             hands_over: proposer.floor().owner == facts.incarnation
                 && proposer.tenure().is_none()
                 && (facts.is_leaving || !facts.is_master),
+            stopped: self.served.filter(|_| !facts.is_serving && proposer.tenure().is_none()),
             sealed: (proposer.journal().seal > proposer.floor())
                 .then(|| proposer.journal().clone()),
             may_lead: facts.may_lead,

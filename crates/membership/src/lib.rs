@@ -26,6 +26,7 @@ macro_rules! waived {
 }
 
 mod agent;
+mod auto_timeout;
 mod call;
 mod exchange;
 mod ledger;
@@ -39,6 +40,7 @@ mod vote;
 mod voters;
 
 pub use agent::{Agent, Facts, Mandate, Service};
+pub use auto_timeout::AutoTimeout;
 pub use call::{CALL_MS, CALL_VALID_MS, Call, OVERDUE_MS, SPLIT_REPLY};
 pub use exchange::{Envelope, Exchange, Peer};
 pub use ledger::{Export, Import, Ledger, Moves, Slots};

@@ -43,6 +43,9 @@ pub struct Summary {
     pub is_chosen: bool,
     /// It has given up its tenure for such a target.
     pub hands_over: bool,
+    /// A tenure under which it has served, and no longer answers even reads. Older voters do not relay it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<Ballot>,
     /// Its journal, while it is sealed.
     pub sealed: Option<Journal>,
     /// Its settings allow its promotion, even if something else keeps it from being a member for now.

@@ -6,6 +6,7 @@ use structures::Entry;
 use keyspace::{Database, DbStripe, Evictable, Keyspace, StripeMask};
 use resp::info::Fields;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock};
 use stdx::Prng;
 
@@ -21,6 +22,9 @@ pub struct Managed {
     /// The spread databases, and the same as text.
     spread: OnceLock<(BTreeSet<u16>, String)>,
     fields: Mutex<Vec<(&'static str, String)>>,
+    on_routes: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// 0 for none.
+    heartbeat_timeout_ms: AtomicU64,
 }
 
 impl Managed {
@@ -37,6 +41,26 @@ impl Managed {
     /// Whether the routers use this real database.
     pub(crate) fn spreads(&self, db: usize) -> bool {
         self.spread.get().is_some_and(|(spread, _)| spread.contains(&(db as u16)))
+    }
+
+    /// Sets what [`Managed::note_routes`] calls.
+    pub fn on_routes(&self, call: Box<dyn Fn() + Send + Sync>) {
+        let _ = self.on_routes.set(call);
+    }
+
+    /// The cluster's routes have changed.
+    pub fn note_routes(&self) {
+        self.on_routes.get().iter().for_each(|call| call());
+    }
+
+    /// The group's `down-after-milliseconds`, which shortens the default heartbeat timeout of routers.
+    pub fn heartbeat_timeout(&self) -> Option<u64> {
+        Some(self.heartbeat_timeout_ms.load(Relaxed)).filter(|ms| *ms > 0)
+    }
+
+    /// Sets that.
+    pub fn set_heartbeat_timeout(&self, ms: Option<u64>) {
+        self.heartbeat_timeout_ms.store(ms.unwrap_or(0), Relaxed);
     }
 
     /// Sets what the group adds to INFO server, where the names get underscores.

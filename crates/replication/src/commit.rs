@@ -19,6 +19,7 @@
 
 mod gate;
 mod in_sync;
+mod lag;
 mod replicas;
 mod rounds;
 mod stamps;
@@ -27,6 +28,7 @@ mod tests;
 
 pub use gate::Commit;
 pub use in_sync::{Copies, InSync};
+pub use lag::Behind;
 pub use replicas::Watermarks;
 pub use rounds::Rounds;
 pub use stamps::Stamps;

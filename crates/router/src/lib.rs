@@ -18,7 +18,7 @@ mod stats;
 pub mod fuzz;
 
 pub use io::{Detour, Router, Steering, start};
-pub use options::Options;
+pub use options::{HEARTBEAT_MS, Options};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -9,6 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tls::ClientAuth;
 
+/// The default of `--heartbeat-timeout`.
+pub const HEARTBEAT_MS: u64 = 1000;
+
 const ENVIRONMENT: &str = "Environment (or NAME_FILE, to read the value from a file):
   REDOUBT_ROUTER_USER, REDOUBT_ROUTER_PASSWORD  Login to the sentinels, or for CLUSTER NODES. Clients log in as themselves
   REDOUBT_ROUTER_TLS_KEY_PASSWORD               Password of --tls-key-file";
@@ -68,9 +71,9 @@ pub struct Options {
     /// Send the router's login to the data nodes of any Sentinel group, so that they show its clients' addresses
     #[arg(long)]
     pub log_in_to_nodes: bool,
-    /// How long this router may be silent before masters stop serving its blocked pops
-    #[arg(long, value_name = "MS", default_value_t = 1000, value_parser = |text: &str| textfile::TimeUnit::Millis.parse(text, 1..=u64::from(u32::MAX)))]
-    pub heartbeat_timeout: u64,
+    /// How long this router may be silent before masters stop serving its blocked pops [default: 1000, or the shorter down-after-milliseconds of `redoubt node`]
+    #[arg(long, value_name = "MS", value_parser = |text: &str| textfile::TimeUnit::Millis.parse(text, 1..=u64::from(u32::MAX)))]
+    pub heartbeat_timeout: Option<u64>,
 
     /// How long a request waits for a master
     #[arg(long, value_name = "MS", default_value_t = 60_000, value_parser = |text: &str| textfile::TimeUnit::Millis.parse(text, 1..=u64::MAX))]

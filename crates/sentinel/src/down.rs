@@ -8,6 +8,7 @@ use crate::api::LogLevel;
 use crate::core::Core;
 use crate::info::{Which, node_event};
 use crate::link::{Channel, Link};
+use crate::liveness::{self, Verdict};
 use crate::model::{Master, Node, Role};
 use crate::timing::{CONNECT_WAIT_MS, DISPLACED_MS};
 use crate::{identity, planned};
@@ -160,6 +161,7 @@ fn is_elsewhere(c: &Core, m: &Master) -> bool {
 
 fn judge_node(c: &mut Core, m: &mut Master, which: &Which) {
     let useless = if *which == Which::Master { useless(c, m) } else { None };
+    let liveness = if *which == Which::Master { liveness::judge(c, m) } else { None };
     let Some(node) = which.node(m) else { return };
     let limit = match which {
         Which::Master => m.down_after - silent_before_ping(c, m),
@@ -171,7 +173,11 @@ fn judge_node(c: &mut Core, m: &mut Master, which: &Which) {
         }
         Which::Replica(_) => m.down_after,
     };
-    let mut down = useless.unwrap_or_else(|| silent(c, node.link, limit));
+    let mut down = match liveness {
+        Some(Verdict::MachineIsSilent) => true,
+        Some(Verdict::NodeIsHeldUp) => useless.unwrap_or(false),
+        None => useless.unwrap_or_else(|| silent(c, node.link, limit)),
+    };
     down |= node.identity.stranger.is_some();
     if *which == Which::Master && crate::sync::is_on(c, m) {
         down |= crate::sync::is_unappointed(c, m)

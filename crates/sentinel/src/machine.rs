@@ -74,6 +74,8 @@ impl Sentinel {
             peers: BTreeMap::new(),
             group: conf.group,
             sync: Default::default(),
+            machines: Default::default(),
+            liveness: Default::default(),
             displaced_ids: Vec::new(),
             declined: None,
             quorum: conf.quorum,

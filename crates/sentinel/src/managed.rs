@@ -1,11 +1,34 @@
 //! How `redoubt node` configures and steers its sentinel.
 
+use crate::Addr;
 use crate::api::{LogLevel, Now};
 use crate::conf::MasterConf;
 use crate::machine::{Sentinel, Touched};
 
+/// A host and a port.
+type At = (String, u16);
+
 /// A user and a password. Either may be empty.
 pub type GroupLogin = [String; 2];
+
+/// The machines of a group, and the rules that need them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Machines {
+    /// Each machine's data node, and its sentinel unless that is this one.
+    pub addresses: Vec<(At, Option<At>)>,
+    /// `down-after-milliseconds auto`
+    pub has_auto_timeout: bool,
+    /// Other servers take part in sync mode only if they ask for it.
+    pub needs_consent: bool,
+}
+
+impl Machines {
+    /// The entry of the machine that has this data node.
+    pub(crate) fn sentinel_beside(&self, node: &Addr) -> Option<&Option<At>> {
+        let is_it = |((host, port), _): &&(At, _)| node.is(host, *port);
+        self.addresses.iter().find(is_it).map(|(_, sentinel)| sentinel)
+    }
+}
 
 /// What a supervisor decides for its sentinel.
 #[derive(Clone, PartialEq, Eq)]
@@ -24,6 +47,8 @@ pub struct GroupSettings {
     pub failover_timeout_ms: u64,
     /// The quorum.
     pub quorum: u64,
+    /// See there.
+    pub machines: Machines,
 }
 
 fn optional(login: &GroupLogin) -> [Option<String>; 2] {
@@ -86,6 +111,11 @@ impl Sentinel {
     ) {
         let Some(m) = self.masters.get_mut(name) else { return };
         let mut changes = Vec::new();
+        let keeps_timeout = before
+            .is_some_and(|it| it.machines.has_auto_timeout == settings.machines.has_auto_timeout);
+        let has_auto_timeout =
+            if keeps_timeout { &m.machines } else { &settings.machines }.has_auto_timeout;
+        m.machines = Machines { has_auto_timeout, ..settings.machines.clone() };
         if before.is_none_or(|it| it.login != settings.login) {
             [m.auth_user, m.auth_pass] = optional(&settings.login);
             m.nodes().for_each(|node| self.c.set_login(node.link, m));

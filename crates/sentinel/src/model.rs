@@ -451,6 +451,9 @@ pub(crate) struct Master {
     pub peers: BTreeMap<String, Peer>,
     pub group: Group,
     pub sync: crate::sync::Progress,
+    /// Set by `redoubt node`.
+    pub machines: crate::managed::Machines,
+    pub liveness: crate::liveness::Liveness,
     /// Ids of the last few nodes whose address went to another node.
     pub displaced_ids: Vec<String>,
     /// The last reason that was logged for not failing over.

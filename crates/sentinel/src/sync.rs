@@ -422,6 +422,9 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
         // A stranger would adopt the record. An empty poll only asks who it is.
         return node.identity.stranger.map(|_| Poll::default());
     }
+    if is_bystander(m, node) {
+        return None;
+    }
     let others = m.nodes().filter(|other| other.link != node.link);
     let roster: Vec<Summary> =
         others.filter_map(|other| Some(report_of(c, other)?.summary.clone())).collect();
@@ -451,6 +454,14 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
             .collect(),
         ..c.voters.poll(&m.name, roster)?
     })
+}
+
+/// Whether a server only follows. It is not polled, so it never learns the record, and is neither waited for nor promoted.
+fn is_bystander(m: &Master, node: &Node) -> bool {
+    m.machines.needs_consent
+        && !node.facts.wants_sync
+        && node.sync.report.is_none()
+        && m.machines.sentinel_beside(&node.addr).is_none()
 }
 
 /// Points the other nodes at the appointed master. They check its tenure themselves, so no majority has to confirm this.

@@ -2,11 +2,12 @@
 //! would find a fault only when it has to vote or restart.
 
 use crate::{file, lock};
-use group::wire::Vitals;
+use group::wire::{Id, Vitals};
 use os::time::{Duration, Instant};
 use runtime::{Handle, Instance};
 use server::data::set_aside::{SetAside, size_of};
 use server::data::{Server, Storage};
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
@@ -29,6 +30,10 @@ struct Results {
     claim: Option<os::fs::File>,
     /// A thread is restoring files.
     is_restoring: bool,
+    /// The other machines whose disks have failed: now, and when the last finished test began.
+    failing: BTreeSet<Id>,
+    tested_after: BTreeSet<Id>,
+    thread: Option<os::thread::Thread>,
 }
 
 /// The results. Reading them never waits for the disk.
@@ -41,8 +46,11 @@ impl DiskProbe {
         let probe = self.clone();
         runtime::spawn("disk", move || {
             let mut syncs = false;
+            lock(&probe.0).thread = Some(os::thread::current());
             while !runtime::has_ended() {
                 lock(&probe.0).running_since = Some(Instant::now());
+                let failing = lock(&probe.0).failing.clone();
+                syncs |= !failing.is_empty();
                 let lost = probe.restore_state_files().err();
                 let error = write(syncs).err().map(|error| os::sys::reason(&error));
                 let mut storage = data.instance().within(|| data.role().tend_storage());
@@ -52,10 +60,20 @@ impl DiskProbe {
                 let mut results = lock(&probe.0);
                 (results.running_since, results.error, results.storage, results.lost) =
                     (None, error, storage, lost);
+                results.tested_after = failing;
                 drop(results);
-                os::thread::sleep(PERIOD);
+                os::thread::park_timeout(PERIOD);
             }
         })
+    }
+
+    /// Takes the other machines whose disks have failed. A new one causes a test at once, because the disk may be shared.
+    pub fn note_failing(&self, failing: BTreeSet<Id>) {
+        let mut results = lock(&self.0);
+        let is_news = !failing.is_subset(&results.failing);
+        results.tested_after.retain(|id| failing.contains(id));
+        results.failing = failing;
+        results.thread.iter().filter(|_| is_news).for_each(os::thread::Thread::unpark);
     }
 
     /// Writes the state files again that are gone or replaced, unless the disk hangs.
@@ -92,7 +110,8 @@ impl DiskProbe {
     /// Adds the results to what the data node reports.
     pub fn describe(&self, vitals: &mut Vitals) {
         vitals.disk_error = self.error().or(vitals.disk_error.take());
-        let Results { storage, lost, .. } = &*lock(&self.0);
+        let Results { storage, lost, tested_after, .. } = &*lock(&self.0);
+        vitals.disk_tested_after.clone_from(tested_after);
         (vitals.disk_free, vitals.set_aside_bytes) = (storage.free_bytes, storage.set_aside_bytes);
         vitals.foreign_file = storage.foreign_rdb.as_ref().map(|path| path.display().to_string());
         let rdb = storage.lacks_rdb.then(|| "the RDB was deleted or replaced".into());

@@ -15,6 +15,7 @@ use crate::{EXIT_BAD_INPUT, Options, file, lock, logins, now};
 use group::controller::{Action, At, Controller, Logins, Publication, Readings};
 use group::formation::Input;
 use group::wire::{FOUNDER_FIELD, Request, Roster, Saved, show_id};
+use membership::AutoTimeout;
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
 use runtime::tls::Tls;
@@ -295,6 +296,7 @@ impl Driver {
                     roles::start_router(&self.options, saved, roles.data.as_ref(), |it| {
                         self.adapter.configure_router(it)
                     })?;
+                node.for_each(|it| it.managed().on_routes(router.role().refresher()));
                 lock(&self.roles).router = Some(self.supervise(router));
             }
             Action::Stop(why) => self.give_up(&why, EXIT_BAD_INPUT),
@@ -314,6 +316,15 @@ impl Driver {
                 self.adapter.show(&roles, formation.me(), fields)
             }
             Action::SetImpaired(is_on) => node.for_each(|it| it.ha().set_impaired(is_on)),
+            Action::SetAutoTimeout(is_on) => {
+                let ms = self.options.down_after_ms.or(is_on.then_some(AutoTimeout::SHORTEST_MS));
+                for node in node {
+                    node.managed().set_heartbeat_timeout(ms);
+                    if node.cluster().is_on() {
+                        node.drive_cluster(|it, _| it.set_auto_timeout(is_on));
+                    }
+                }
+            }
             Action::ExtendBacklog(is_on) => node.for_each(|it| it.extend_backlog(is_on)),
             Action::SetCutOff(is_on) => {
                 roles.router.iter().for_each(|it| it.role().set_cut_off(is_on))

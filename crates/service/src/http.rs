@@ -154,9 +154,20 @@ impl Endpoint {
                 && health.is_member
                 && self.was_ready.load(Relaxed)
         };
+        let is_returning = |why: &str| {
+            let sync = || lock(&self.roles).node().and_then(|node| node.ha().status().sync);
+            why == "not-member" && sync().is_some_and(|it| it.is_returning)
+        };
         let has_source = health.source.is_some();
         match data {
-            Err(why) if !is_changing_role(&why) && !has_source && !health.is_spare() => Err(why),
+            Err(why)
+                if !is_changing_role(&why)
+                    && !is_returning(&why)
+                    && !has_source
+                    && !health.is_spare() =>
+            {
+                Err(why)
+            }
             _ if health.lacks_routes(lock(&self.roles).router.is_some()) => Err("no-shards".into()),
             _ if lock(&self.roles).is_stopping => Err("shutting-down".into()),
             _ if health.is_sync && health.awaits_seat() && !has_source => Err("not-voter".into()),

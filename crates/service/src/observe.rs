@@ -52,6 +52,10 @@ impl Observer {
             }
         }
         let vitals = health.vitals.get_or_insert_default();
+        let failing = formation.member_cards().into_iter().filter(|it| !it.health.can_save());
+        self.disk.note_failing(
+            failing.map(|it| it.me.id).filter(|id| *id != formation.me().id).collect(),
+        );
         self.disk.describe(vitals);
         vitals.is_stopping = roles.is_stopping;
 
@@ -154,6 +158,9 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
             stamp: [it.ballot.generation, it.ballot.epoch, it.version],
             incarnations: it.members.iter().map(|member| member.incarnation).collect(),
         }),
+        outsiders: (node.outside_replicas().into_iter())
+            .map(|(at, id)| (at, record.zip(id).is_some_and(|(it, id)| it.has_incarnation(id))))
+            .collect(),
         voters: record.map_or(0, |it| it.voters.len().max(it.next_voters.len())),
         loss: record.filter(|it| it.loss_epoch > 0).map(|it| [it.ballot.generation, it.loss_epoch]),
         backup_age: backup.map(|point| crate::unix_ms().saturating_sub(point.0 as u64) / 1000),

@@ -82,7 +82,8 @@ TLS and logins:
   --sentinel-password PASSWORD  A further password with which they may do so
 
 Failover and upkeep:
-  --down-after-milliseconds MS  How long the master may be silent [default: 1000]
+  --down-after-milliseconds MS  How long the master may be silent; `auto` begins at 500 and adapts
+                                [default: auto; in a group founded before 0.5.0, 1000]
   --error-grace MS              How long it may be stuck in a command [default: 30000]
   --isolation-timeout SECONDS   Close the client port after this long without a master and most machines; 0 for never
                                 [default: 10; in a group founded by 0.2.0, never]
@@ -99,6 +100,8 @@ Backup:
 
 `redoubt group` shows and steers the group. `redoubt up --node` runs one on this machine.
 ";
+
+const DOWN_AFTER: &str = "down-after-milliseconds";
 
 const NO_PEERS: &str = "--peers is missing. A group needs three machines, each started as in\n\
     \x20 REDOUBT_PASSWORD=secret redoubt node --peers a,b,c --dir /data\n\
@@ -132,7 +135,7 @@ const OWN: &[&str] = &[
     "isolation-timeout",
     "shutdown-notice",
     "verify-interval",
-    "down-after-milliseconds",
+    DOWN_AFTER,
     "error-grace",
     "backup-to",
     "backup-keep",
@@ -206,6 +209,7 @@ pub struct Options {
     /// `sync-ack-timeout` is given.
     pub has_ack_timeout: bool,
     pub down_after_ms: Option<u64>,
+    pub is_down_after_auto: bool,
     pub error_grace_ms: u64,
     pub backup_to: Option<String>,
     /// Each `backup-NAME` as the argument `--NAME=VALUE` of `redoubt backup follow`.
@@ -263,6 +267,8 @@ impl Options {
             .requirepass
             .non_empty()
             .map(|_| loaded.config.requirepass.to_str().into());
+        let is_down_after_auto =
+            sources.get(DOWN_AFTER).is_some_and(|it| it.eq_ignore_ascii_case("auto"));
         let mut options = Options {
             peers,
             expect,
@@ -299,7 +305,12 @@ impl Options {
                 .into_iter()
                 .any(|name| loaded.given.contains_key(name)),
             has_ack_timeout: loaded.given.contains_key(ACK_TIMEOUT),
-            down_after_ms: sources.time("down-after-milliseconds", Millis, 1),
+            down_after_ms: if is_down_after_auto {
+                None
+            } else {
+                sources.time(DOWN_AFTER, Millis, 1)
+            },
+            is_down_after_auto,
             error_grace_ms: sources.time("error-grace", Millis, 1).unwrap_or(30_000),
             backup_to: text("backup-to"),
             backup_args: OWN.iter().copied().filter_map(backup_arg).collect(),
@@ -419,6 +430,7 @@ impl Options {
             local_host: self.local(0).host,
             is_bound: self.source().is_some(),
             down_after_ms: self.down_after_ms,
+            is_down_after_auto: self.is_down_after_auto,
             isolation_secs: self.isolation_timeout_secs,
             verify_interval_secs: self.verify_interval_secs,
             replace_after_secs: self.replace_after_secs,

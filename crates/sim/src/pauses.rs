@@ -95,13 +95,17 @@ struct Scene {
 impl Scene {
     /// A whole group whose clients write.
     fn new(seed: u64, shape: Shape) -> Scene {
+        Scene::with_options(seed, shape, "")
+    }
+
+    fn with_options(seed: u64, shape: Shape, options: &str) -> Scene {
         let mut world = World::new(Hardware { seed, ..Hardware::default() });
         let count = if shape == Shape::Five { 5 } else { 3 };
         let hosts = Vec::from_iter((0..count).map(|_| world.add(Program::Machine, "")));
         let peers = Vec::from_iter(hosts.iter().map(|host| world.sim.name(*host))).join(",");
         // The minimum would reach 2 after a minute. Fewer databases and threads only make the run cheaper.
         let arguments = format!(
-            "--peers {peers} --dir /data --password {PASSWORD} --sync-min-copies 2 --databases 1 --threads 1 {}",
+            "--peers {peers} --dir /data --password {PASSWORD} --sync-min-copies 2 --databases 1 --threads 1 {options} {}",
             if shape == Shape::Shard { "--shards 1" } else { "" }
         );
         for host in &hosts {
@@ -184,21 +188,27 @@ pub fn measure(seed: u64, shape: Shape, event: Event, victims: Victims) -> (Worl
     (scene.world, pause_ms)
 }
 
-/// Every event on each shape, with the shortest and longest pause of these seeds.
-pub fn table(seeds: std::ops::Range<u64>) -> String {
+/// The shortest and longest pause of these seeds, for each shape and event whose name contains `text`.
+pub fn table(text: &str, seeds: std::ops::Range<u64>, has_logs: bool) -> String {
     use {Event::*, Shape::*, Victims::*};
     let events = [Killed, Stopped, CutOff, Restarted, FullDisk];
     let kinds =
         [(Group, Master), (Group, Replica), (Shard, Master), (Shard, Replica), (Five, Both)];
-    let row = |(shape, victims): (Shape, Victims), event: Event| {
+    let mut out = String::new();
+    for ((shape, victims), event) in
+        kinds.into_iter().flat_map(|it| events.map(|event| (it, event)))
+    {
+        let name = format!("{shape:?} {victims:?} {event:?}");
         let pause = |seed| {
             let (world, ms) = measure(seed, shape, event, victims);
             world.assert_clean();
+            out.extend(has_logs.then(|| world.log_text()));
             ms
         };
-        let pauses = std::collections::BTreeSet::from_iter(seeds.clone().map(pause));
-        let [least, most] = [pauses.first(), pauses.last()].map(|it| it.copied().unwrap_or(0));
-        format!("{:24}{least:5} to {most:5} ms\n", format!("{shape:?} {victims:?} {event:?}"))
-    };
-    kinds.into_iter().flat_map(|kind| events.map(|event| row(kind, event))).collect()
+        let pauses = Vec::from_iter(seeds.clone().filter(|_| name.contains(text)).map(pause));
+        if let Some((least, most)) = pauses.iter().min().zip(pauses.iter().max()) {
+            out += &format!("{name:24}{least:5} to {most:5} ms\n");
+        }
+    }
+    out
 }

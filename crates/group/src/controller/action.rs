@@ -40,6 +40,8 @@ pub enum Action {
     Show(Vec<(&'static str, String)>),
     /// Whether the data node lets others go first in an election.
     SetImpaired(bool),
+    /// Whether `down-after-milliseconds` is `auto`.
+    SetAutoTimeout(bool),
     /// Whether it keeps more of its log, for a machine that is away.
     ExtendBacklog(bool),
     /// Whether the machine is isolated now, so that its clients must not trust their caches.
@@ -109,6 +111,12 @@ pub enum SentinelAction {
         down_after_ms: u64,
         /// The quorum.
         quorum: u64,
+        /// Each machine's data node, and its sentinel unless that is this machine's.
+        machines: Vec<(At, Option<At>)>,
+        /// See [`Action::SetAutoTimeout`].
+        has_auto_timeout: bool,
+        /// Other servers take part in sync mode only if they ask for it.
+        needs_consent: bool,
     },
     /// The master, which is this machine's node, is to be known by this address.
     Readdress(At),

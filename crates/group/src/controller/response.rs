@@ -9,7 +9,7 @@ use crate::view::{ReplicaSet, View};
 use crate::wire::{Health, Id};
 use stdx::MonoMs;
 
-/// By then the other machines have tested their disks too. If they share the full one, no successor could be elected.
+/// By then the other machines have tested their disks too, even those that do not say so. If they share the full one, no successor could be elected.
 const HAND_OVER_MS: u64 = 2000;
 
 const RETRY_MS: u64 = 10_000;
@@ -18,6 +18,7 @@ const RETRY_MS: u64 = 10_000;
 pub struct Response {
     isolation: Isolation,
     hands_over_at: Option<MonoMs>,
+    has_tried: bool,
     has_extended_backlog: bool,
 }
 
@@ -27,6 +28,7 @@ impl Response {
         Response {
             isolation: Isolation::new(isolation_secs),
             hands_over_at: None,
+            has_tried: false,
             has_extended_backlog: false,
         }
     }
@@ -56,7 +58,10 @@ impl Response {
             .hands_over_at
             .or(Some(now + HAND_OVER_MS))
             .filter(|_| is_wanted && !local.is_stopping);
-        if self.hands_over_at.is_some_and(|at| now >= at) {
+        self.has_tried &= self.hands_over_at.is_some();
+        let is_early =
+            !self.has_tried && view.layout().is_none() && have_others_tested(view, me.id);
+        if self.hands_over_at.is_some_and(|at| now >= at || is_early) {
             out.push(action);
         }
         if local.has_router {
@@ -70,7 +75,7 @@ impl Response {
 
     /// A change of master has begun.
     pub fn note_handover(&mut self, now: MonoMs) {
-        self.hands_over_at = Some(now + RETRY_MS);
+        (self.hands_over_at, self.has_tried) = (Some(now + RETRY_MS), true);
     }
 
     /// Every machine of the set extends its backlog, because any may be master when the absent one returns.
@@ -112,6 +117,12 @@ fn should_hand_over(view: &View, me: Id) -> bool {
         && view.is_majority(voters().count())
         && voters().all(|it| !it.health.is_master)
         && voters().any(|it| it.health.is_copy() && !is_impaired(view, &it.me))
+}
+
+/// Whether every other machine that answers has tested its disk since it heard that the disk of `me` has failed.
+fn have_others_tested(view: &View, me: Id) -> bool {
+    let has_tested = |id| view.vitals(id).is_some_and(|it| it.disk_tested_after.contains(&me));
+    view.cards().all(|it| it.me.id == me || has_tested(it.me.id))
 }
 
 #[cfg(test)]

@@ -71,6 +71,7 @@ impl Upkeep {
         let is_running = local.has_data_node && local.has_sentinel && !local.lacks_master;
         let Some(roster) = formation.saved().roster.as_ref().filter(|_| is_running) else { return };
         let (health, count, mut is_misled) = (formation.health(), roster.active().count(), false);
+        out.push(Action::SetAutoTimeout(self.has_auto_timeout(formation, roster)));
         if roster.sharding.is_some() {
             // Any node of the cluster may vote.
             out.push(Action::SetVoters { awaits_seat: false, count: 0 });
@@ -134,6 +135,11 @@ impl Upkeep {
             .then_some(SentinelAction::Readdress(own))
     }
 
+    fn has_auto_timeout(&self, formation: &Formation, roster: &Roster) -> bool {
+        let is_default = roster.has_new_defaults && self.options.down_after_ms.is_none();
+        formation.saved().is_sync && (is_default || self.options.is_down_after_auto)
+    }
+
     fn monitor(
         &mut self,
         starts_over: bool,
@@ -156,7 +162,18 @@ impl Upkeep {
             Health { voters: 1, is_seated: true, .. } => 1,
             _ => 2,
         };
-        SentinelAction::Monitor { master: starts_over.then(guess), down_after_ms, quorum }
+        let addresses = |it: &Machine| match it.id == formation.me().id {
+            true => (self.own_address(formation), None),
+            false => (it.data_address(), Some((it.host.clone(), it.sentinel_port))),
+        };
+        SentinelAction::Monitor {
+            master: starts_over.then(guess),
+            down_after_ms,
+            quorum,
+            machines: formation.machines().into_iter().map(addresses).collect(),
+            has_auto_timeout: self.has_auto_timeout(formation, roster),
+            needs_consent: roster.has_new_defaults && !roster.has_guests,
+        }
     }
 
     /// Tells the sentinel where the machines are, when that changes and while something is missing.

@@ -54,6 +54,7 @@ impl Formation {
 
     pub(super) fn become_member(&mut self, mut roster: Roster) {
         roster.has_isolation_default |= roster.group == self.me.id;
+        roster.has_new_defaults |= roster.group == self.me.id;
         // Its secret has not been used yet.
         self.saved.renewal.round = roster.renewal_round();
         self.show_secrets();

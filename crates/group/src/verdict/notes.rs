@@ -4,6 +4,7 @@ use super::machine::removal;
 use super::{Finding, progress};
 use crate::view::View;
 use crate::wire::{Card, Code, Machine, Remark, show_id};
+use std::collections::BTreeMap;
 
 pub(super) fn all(view: &View) -> Vec<Finding> {
     let mut notes: Vec<Finding> =
@@ -33,6 +34,7 @@ pub(super) fn all(view: &View) -> Vec<Finding> {
     notes.extend(view.cards().filter_map(set_aside));
     notes.extend(view.cards().filter_map(foreign_file));
     notes.extend(view.cards().filter_map(refused_reload));
+    notes.extend(other_servers(view));
     notes.extend(view.sets().into_iter().filter_map(|set| out_of_memory(set.serving()?)));
     notes
 }
@@ -102,6 +104,35 @@ fn refused_reload(card: &Card) -> Option<Finding> {
         vitals.refused_reload.as_ref()?
     );
     Some(Finding::note(Code::RefusedReload, &text).about(&card.me))
+}
+
+/// Servers that have the group's data and are none of its machines. During a move those are expected.
+fn other_servers(view: &View) -> Vec<Finding> {
+    const FOLLOWS: &str = "replicates from it. It is no copy: writes do not wait for it.";
+    const COUNTS: &str = "counts as a copy: writes wait for it, and it may become the master. \
+                          To end that, stop it or restart it with replica-priority 0.";
+    const LEADS: &str = "is its master. Run `redoubt group switchover`.";
+    let followers = view.cards().flat_map(|it| &it.health.vitals).flat_map(|it| &it.outsiders);
+    let mut found = BTreeMap::from_iter(
+        followers.map(|(at, is_member)| (at, if *is_member { COUNTS } else { FOLLOWS })),
+    );
+    if !view.cards().any(|it| it.health.is_master) {
+        found.extend(view.cards().flat_map(|it| &it.health.master).map(|at| (at, LEADS)));
+    }
+    let is_expected = |at: &(String, u16)| {
+        view.roster.has_guests
+            || view.roster.awaits_origin()
+            || view.roster.machines.values().any(|it| it.data_address() == *at)
+    };
+    let note = |((host, port), what): (&(String, u16), &str)| {
+        let address = stdx::show_host_port(host, *port);
+        let text = format!(
+            "The server {} is no machine of this group, and {what}",
+            address.escape_debug()
+        );
+        Finding::note(Code::OtherServer, &text)
+    };
+    found.into_iter().filter(|(at, _)| !is_expected(at)).map(note).collect()
 }
 
 fn foreign_file(card: &Card) -> Option<Finding> {

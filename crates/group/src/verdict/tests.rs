@@ -96,6 +96,14 @@ fn a_lasting_fault_is_blamed_on_its_machine() {
 }
 
 #[test]
+fn a_server_that_is_no_machine_is_named_except_during_a_move() {
+    let outsider = |it: &mut Group| it.vitals(0).outsiders = vec![(("other".into(), 6379), false)];
+    let mut group = check("ok other-server", outsider);
+    group.roster.has_guests = true;
+    assert!(!group.summary().contains("other-server"));
+}
+
+#[test]
 fn only_a_smaller_machine_lacks_memory() {
     check("ok", |it| it.vitals(2).memory_limit = Some(60 * MB));
     check("ok", |it| (0..3).for_each(|id| it.vitals(id).memory_limit = Some(40 * MB + id)));

@@ -48,6 +48,7 @@ stdx::word_enum! {
         SetAside = "set-aside",
         ForeignFile = "foreign-file",
         RefusedReload = "refused-reload",
+        OtherServer = "other-server",
         OtherGroup = "other-group",
     }
 }

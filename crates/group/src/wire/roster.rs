@@ -143,6 +143,9 @@ pub struct Roster {
     pub has_guests: bool,
     /// `isolation-timeout` has a default, which it lacks in groups that 0.2.0 has founded.
     pub has_isolation_default: bool,
+    /// It was founded by 0.5.0 or later. `down-after-milliseconds` is then `auto`, and other servers only follow.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_new_defaults: bool,
     /// Present if it has moved in.
     pub inherited: Option<Inherited>,
     /// The overlap that ends first, or else the latest change of a password.
@@ -304,6 +307,7 @@ impl Roster {
         }
         self.is_established |= other.is_established;
         self.has_isolation_default |= other.has_isolation_default;
+        self.has_new_defaults |= other.has_new_defaults;
         self.has_guarded_move |= other.has_guarded_move;
         self.has_guests &= other.has_guests;
         if let Some((ours, theirs)) = self.sharding.as_mut().zip(other.sharding.as_ref()) {

@@ -35,6 +35,9 @@ pub struct Vitals {
     pub is_stopping: bool,
     /// Why its disk stores nothing.
     pub disk_error: Option<String>,
+    /// The machines whose disks had failed, as far as it knew, when it began its last test of its own disk.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub disk_tested_after: BTreeSet<Id>,
     /// The bytes that are free there.
     pub disk_free: Option<u64>,
     /// The size of the AOF after its last rewrite.
@@ -57,6 +60,9 @@ pub struct Vitals {
     /// On a master: the incarnations that limp, which may include its own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub limping: Vec<Id>,
+    /// The servers that replicate from it without a machine's login: the address, and whether each is in the in-sync set.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outsiders: Vec<((String, u16), bool)>,
     /// The bytes that count toward `maxmemory`.
     pub memory_used: u64,
     /// How many it could hold as master.

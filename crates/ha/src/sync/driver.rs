@@ -409,7 +409,7 @@ impl SyncDriver {
             .link
             .lock()
             .last_heard()
-            .filter(|_| !self.was_handed_over)
+            .filter(|_| !self.was_handed_over && !self.agent.has_predecessor_stopped())
             .unwrap_or(self.started);
         Some((heard + InSync::HANDOFF_MS).since(ha.now())).filter(|ms| *ms > 0)
     }

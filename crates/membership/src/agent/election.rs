@@ -36,6 +36,8 @@ pub(super) struct Election {
     attempts: u32,
     /// See [`Agent::follows_running_master`].
     follows_running_master: bool,
+    /// The ballot of this node's last proposal to be master, and that of the record which it has built on.
+    succession: Option<(Ballot, Ballot)>,
 }
 
 impl Election {
@@ -53,6 +55,14 @@ impl Agent {
     /// Whether the master that this node has last replaced was still running then, as in a switchover or after a fault of its disk.
     pub fn follows_running_master(&self) -> bool {
         self.election.follows_running_master
+    }
+
+    /// Whether no earlier master can answer a read any more. The last one has stopped, and had waited for the leases before its own.
+    pub fn has_predecessor_stopped(&self) -> bool {
+        self.election.succession.is_some_and(|(own, theirs)| {
+            self.proposer.tenure() == Some(own)
+                && self.roster.values().any(|node| node.stopped == Some(theirs))
+        })
     }
 
     /// Whether a replica should stop acknowledging, so that the old master's log stops growing during an election.
@@ -289,6 +299,7 @@ impl Agent {
     }
 
     fn propose_master(&mut self, record: &Record) {
+        self.election.succession = self.proposer.attempt().map(|own| (own, record.ballot));
         let is_usable = |member: &&Member| {
             let is_down =
                 member.incarnation == self.proposer.floor().owner && self.master_is_down();

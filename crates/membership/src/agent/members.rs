@@ -1,6 +1,6 @@
 //! What a master proposes: which replicas join and leave the in-sync set, and changed settings.
 
-use super::limp::Lag;
+use super::lapse::{Lapses, Load};
 use super::pace::{Pace, Sample};
 use super::{Agent, Service, Since};
 use crate::{Id, Member, Record};
@@ -11,7 +11,7 @@ use stdx::MonoMs;
 const THREE_MS: u64 = 60_000;
 /// A replica that was silent waits this long before it rejoins, doubled each time up to eight times as long.
 const READMIT_MS: u64 = 500;
-/// The same for one that limped, from when its stalls have drained, up to 64 times as long.
+/// The same for one that limps, from its last sign of that, up to 64 times as long.
 const LIMP_READMIT_MS: u64 = 5000;
 /// A longer pause between two steps means that the master itself has stalled.
 const STALL_MS: u64 = 300;
@@ -37,7 +37,7 @@ struct Replica {
     /// How often it was silent.
     strikes: u32,
     readmit_at: MonoMs,
-    lag: Lag,
+    lapses: Lapses,
     /// How often it began to limp, and until when it counts as limping.
     limps: u32,
     limps_until: MonoMs,
@@ -46,6 +46,7 @@ struct Replica {
 #[derive(Debug, Default)]
 pub(super) struct Members {
     replicas: BTreeMap<Id, Replica>,
+    load: Load,
     three: Since,
     /// Since when an awaited member is late.
     pub stalled: Since,
@@ -69,6 +70,10 @@ impl Members {
         self.replicas.get(&member.incarnation).is_some_and(|replica| replica.is_late)
     }
 
+    fn has_lapsed(&self, member: &Member) -> bool {
+        self.replicas.get(&member.incarnation).is_some_and(|replica| replica.lapses.has_lapsed())
+    }
+
     fn is_slow(&self, member: &Member) -> bool {
         self.replicas.get(&member.incarnation).is_some_and(|replica| replica.pace.is_slow)
     }
@@ -86,7 +91,7 @@ impl Agent {
             .collect()
     }
 
-    /// On a master: the nodes that [limp](super::limp), which may include itself. There are none unless some replica is steady.
+    /// On a master: the nodes that [limp](super::limp) or keep [lapsing](super::lapse), which may include itself. There are none unless some replica is steady.
     pub fn limping(&self) -> &[Id] {
         &self.members.limping
     }
@@ -99,22 +104,19 @@ impl Agent {
     }
 
     fn find_limping(&mut self, record: &Record) {
-        let fastest = self.facts.acks.values().copied().max().unwrap_or(0);
         let (now, mut limping, mut has_steady_member) = (self.now, Vec::new(), false);
         for (id, replica) in &mut self.members.replicas {
-            let (Some(acked), node) = (self.facts.acks.get(id), self.roster.get(id)) else {
+            if !self.facts.acks.contains_key(id) {
                 continue;
-            };
-            replica.lag.observe(replica.clock_ms, *acked, fastest, replica.pace.busy_ms());
+            }
             // A master that stalls cannot time its replicas.
-            let lags = replica.lag.stalls.is_limping && self.stalls.is_steady();
-            let limps = lags || node.is_some_and(|node| node.keeps_stalling);
+            let lags = replica.lapses.is_repeating() && self.stalls.is_steady();
+            let limps = lags || self.roster.get(id).is_some_and(|node| node.keeps_stalling);
             if limps || now < replica.limps_until {
                 limping.push((*id, limps, replica));
             } else {
-                has_steady_member |= record.has_incarnation(*id)
-                    && !replica.is_late
-                    && replica.lag.stalls.is_steady();
+                has_steady_member |=
+                    record.has_incarnation(*id) && !replica.is_late && replica.lapses.is_steady();
             }
         }
         self.members.limping.clear();
@@ -155,8 +157,9 @@ impl Agent {
             self.members = Members::default();
             return;
         };
-        self.watch_replicas(&next, pause_ms);
+        self.watch_replicas(pause_ms);
         self.find_limping(&next);
+        self.admit_replicas(&next);
         let is_stalled = self.proposer.awaited().any(|member| self.members.is_late(member));
         self.members.stalled.track(self.now, is_stalled);
         // A voter that cannot save elects nobody, and still tells of a successor.
@@ -214,14 +217,11 @@ impl Agent {
             && (would_help || self.summary.needs_successor)
     }
 
-    fn watch_replicas(&mut self, record: &Record, pause_ms: u64) {
+    fn watch_replicas(&mut self, pause_ms: u64) {
         let members: BTreeSet<Id> =
             self.proposer.awaited().map(|member| member.incarnation).collect();
-        let is_short = self.copies() < record.minimum();
-        let left_behind =
-            Vec::from_iter(self.limping().iter().copied().filter(|id| self.leaves_behind(*id)));
-        let may_add = self.has_quorum() && self.facts.disk_error.is_none();
         let (now, facts, end) = (self.now, &self.facts, self.facts.position.1);
+        let load_ms = self.members.load.observe(end, pause_ms);
         let replicas = &mut self.members.replicas;
         replicas.retain(|id, _| members.contains(id) || facts.acks.contains_key(id));
         for id in members.iter().chain(facts.acks.keys()) {
@@ -240,31 +240,54 @@ impl Agent {
                 acked,
                 busy: self.roster.get(id).map_or(0, |node| node.busy_ms),
             });
-            let Pace { is_silent, has_paid, keeps_up, .. } = replica.pace;
-            if is_silent
-                && !replica.is_late
-                && (members.contains(id) || replica.joining != Joining::No)
-            {
+            let is_awaited = members.contains(id) || replica.joining != Joining::No;
+            let behind = facts.behind.get(id).map(|(at, ms)| (*at, ms.saturating_sub(load_ms)));
+            self.members.is_busy |=
+                replica.lapses.observe(step, behind, replica.pace.busy_ms(), is_awaited);
+            if replica.pace.is_silent && !replica.is_late && is_awaited {
                 replica.readmit_at = now + (READMIT_MS << replica.strikes.min(3));
                 replica.strikes = replica.strikes.saturating_add(1);
             }
             replica.was_linked |= acked.is_some();
-            replica.is_late = is_silent || (replica.was_linked && acked.is_none());
+            replica.is_late = replica.pace.is_silent || (replica.was_linked && acked.is_none());
+        }
+    }
+
+    /// Decides which replicas are on their way into the in-sync set.
+    fn admit_replicas(&mut self, record: &Record) {
+        let members: BTreeSet<Id> =
+            self.proposer.awaited().map(|member| member.incarnation).collect();
+        let prompt = record.members.iter().filter(|member| !self.holds_up_writes(member));
+        let is_short = prompt.count() < record.minimum();
+        let left_behind =
+            Vec::from_iter(self.limping().iter().copied().filter(|id| self.leaves_behind(*id)));
+        let may_add = self.has_quorum() && self.facts.disk_error.is_none();
+        for (id, replica) in &mut self.members.replicas {
             // New sentinels find the members by their names.
             let is_eligible = may_add
                 && self
                     .roster
                     .get(id)
                     .is_some_and(|node| node.priority.is_some() && !node.member.name.is_empty());
-            let keeps_up = keeps_up && now >= replica.readmit_at && !left_behind.contains(id);
+            let Pace { has_paid, keeps_up, .. } = replica.pace;
+            let keeps_up = keeps_up && self.now >= replica.readmit_at && !left_behind.contains(id);
+            let is_dropped = replica.lapses.has_lapsed() && self.facts.drops_limping && !is_short;
             replica.joining = match replica.joining {
-                _ if members.contains(id) || replica.is_late || !is_eligible => Joining::No,
+                _ if members.contains(id) || replica.is_late || is_dropped || !is_eligible => {
+                    Joining::No
+                }
                 Joining::No if keeps_up || (has_paid && is_short) => Joining::Awaited,
-                Joining::Awaited => Joining::Until(end),
+                Joining::Awaited => Joining::Until(self.facts.position.1),
                 joining => joining,
             };
             self.members.is_busy |= replica.joining != Joining::No;
         }
+    }
+
+    /// Whether writes should stop waiting for this member.
+    fn holds_up_writes(&self, member: &Member) -> bool {
+        self.members.is_late(member)
+            || (self.facts.drops_limping && self.members.has_lapsed(member))
     }
 
     fn choose_members(&self, record: &mut Record) {
@@ -287,15 +310,17 @@ impl Agent {
                 && self.roster.get(&member.incarnation).is_some_and(|node| node.priority.is_none())
         };
         let is_late = |member: &Member| self.members.is_late(member);
-        let rules: [&dyn Fn(&Member) -> bool; 4] = [
-            &is_late,
-            &is_unfit,
-            &|member| self.members.is_slow(member) || is_late(member),
-            &|member| self.leaves_behind(member.incarnation) || is_late(member),
+        // Each rule has the number of copies that must remain, beside the record's minimum.
+        let rules: [(usize, &dyn Fn(&Member) -> bool); 5] = [
+            (1, &is_late),
+            (1, &is_unfit),
+            (1, &|member| self.members.is_slow(member) || is_late(member)),
+            (2, &|member| self.holds_up_writes(member)),
+            (2, &|member| self.leaves_behind(member.incarnation) || is_late(member)),
         ];
-        for must_leave in rules {
+        for (copies, must_leave) in rules {
             if record.members.iter().filter(|member| !must_leave(member)).count()
-                >= record.minimum()
+                >= record.minimum().max(copies)
             {
                 record.members.retain(|member| !must_leave(member));
             }

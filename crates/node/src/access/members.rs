@@ -59,6 +59,18 @@ impl Access {
 }
 
 impl Node {
+    /// The replicas that have not logged in as members: each one's address, and its incarnation if it takes part in sync mode.
+    pub fn outside_replicas(&self) -> Vec<((String, u16), Option<u64>)> {
+        let (acks, conns) = (self.in_sync().acks(), self.repl().master().online_conns());
+        let describe = |conn: replication::ConnId| {
+            let user = lock(&self.clients.get(conn.0)?.names).user.clone();
+            let (host, port) = self.repl().master().announced(conn)?;
+            let incarnation = acks.iter().find(|ack| ack.0 == conn).map(|ack| ack.1);
+            (!self.access.is_member(&user)).then_some(((host, port.try_into().ok()?), incarnation))
+        };
+        conns.into_iter().filter_map(describe).collect()
+    }
+
     /// Replaces the members' logins, each a name with the SHA-256 of its secrets. A secret that is left out loses its connections.
     pub fn set_member_logins(&self, logins: &BTreeMap<String, Vec<String>>) {
         let _users = lock(&self.access.users);

@@ -4,15 +4,18 @@
 //! its place: WAIT asks [`Watermarks::count_acked`], admission asks [`Watermarks::good_replicas`] for `min-replicas-to-write`.
 //! The node's own progress is the log's end; it is not repeated here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 
 use stdx::MonoMs;
 
+use super::lag::{Behind, Lag};
 use crate::ConnId;
 
 /// See [`Watermarks::unserved`].
 const UNSERVED_MS: u64 = 250;
+/// The longest time between two turns of a worker that is not held up.
+const TURN_MS: u64 = 115;
 
 /// One replica's progress.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +32,8 @@ struct Mark {
     served_at: MonoMs,
     /// Only online replicas count for WAIT and `min-replicas-to-write`.
     online: bool,
+    /// Present if it takes part in sync mode: its incarnation, and how far it is behind.
+    member: Option<(u64, Lag)>,
 }
 
 /// Acknowledged offsets of all attached replicas. Shared between threads.
@@ -65,6 +70,7 @@ impl Watermarks {
             ack_at: now,
             served_at: now,
             online: false,
+            member: None,
         });
     }
 
@@ -85,6 +91,35 @@ impl Watermarks {
         });
     }
 
+    /// The part of an ACK that concerns sync mode.
+    pub(crate) fn ack_as_member(&self, conn: ConnId, now: MonoMs, incarnation: u64, offset: u64) {
+        self.in_sync.ack(conn, incarnation, offset);
+        let (mut marks, mut fastest) = (self.lock(), offset);
+        for mark in marks.iter_mut() {
+            if mark.conn == conn {
+                let (id, lag) = mark.member.get_or_insert_default();
+                *id = incarnation;
+                lag.note_ack(now, offset);
+            }
+            fastest = fastest.max(mark.member.map_or(0, |(_, lag)| lag.acked));
+        }
+        for (_, lag) in marks.iter_mut().filter_map(|mark| mark.member.as_mut()) {
+            lag.note_fastest(now, fastest);
+        }
+    }
+
+    /// The incarnations that are behind the fastest one. Time in which their connection's worker is held up does not count.
+    pub fn behind(&self, now: MonoMs) -> BTreeMap<u64, Behind> {
+        let marks = self.lock();
+        let of_mark = |mark: &Mark| {
+            let (id, lag) = mark.member?;
+            Some((id, lag.behind(now.min(mark.served_at + TURN_MS))))
+        };
+        // An incarnation's newest connection replaces its earlier ones.
+        let newest = BTreeMap::from_iter(marks.iter().filter_map(of_mark));
+        newest.into_iter().filter_map(|(id, behind)| Some((id, behind?))).collect()
+    }
+
     /// A sign of life without an offset (a bare newline while the replica loads).
     pub(crate) fn touch(&self, conn: ConnId, now: MonoMs) {
         self.change(conn, |mark| mark.ack_at = now);
@@ -92,7 +127,10 @@ impl Watermarks {
 
     /// The worker of this connection has sent what it could. It does so at least every 100 ms, unless it is held up.
     pub fn note_served(&self, conn: ConnId, now: MonoMs) {
-        self.change(conn, |mark| mark.served_at = now);
+        self.change(conn, |mark| {
+            let due = std::mem::replace(&mut mark.served_at, now) + TURN_MS;
+            mark.member.iter_mut().for_each(|(_, lag)| lag.excuse(due, now));
+        });
     }
 
     /// The incarnations whose worker is held up, so that they get nothing and their acknowledgements are not read.
@@ -202,6 +240,24 @@ mod tests {
         }
         marks.note_served(ConnId(1), MonoMs(900));
         assert_eq!(marks.unserved(MonoMs(1000)), BTreeSet::from([20]));
+    }
+
+    #[test]
+    fn a_replica_falls_behind_only_while_its_connection_is_served() {
+        let marks = Watermarks::new();
+        for id in 1..=2 {
+            marks.attach(ConnId(id), MonoMs(0));
+            marks.ack_as_member(ConnId(id), MonoMs(0), 10 * id, 5);
+        }
+        marks.ack_as_member(ConnId(1), MonoMs(15), 10, 6);
+        let excess_ms = |ms| {
+            Vec::from_iter(marks.behind(MonoMs(ms)).iter().map(|(id, it)| (*id, it.excess_ms)))
+        };
+        assert_eq!([excess_ms(65), excess_ms(900)], [[(20, 50)], [(20, 100)]]);
+        marks.note_served(ConnId(2), MonoMs(1000));
+        assert_eq!(excess_ms(1060), [(20, 160)]);
+        marks.ack_as_member(ConnId(2), MonoMs(1070), 20, 6);
+        assert_eq!(excess_ms(1100), []);
     }
 
     #[test]

@@ -424,6 +424,11 @@ impl MasterSide {
         online.map(|conn| (conn.ip().to_owned(), i64::from(conn.listening_port))).collect()
     }
 
+    /// The connections of those replicas.
+    pub fn online_conns(&self) -> Vec<ConnId> {
+        self.replicas().filter(|conn| conn.is_online()).map(|conn| conn.id).collect()
+    }
+
     /// The address that a connection has announced in its handshake.
     pub fn announced(&self, conn: ConnId) -> Option<(String, i64)> {
         let conn = self.conns.iter().find(|c| c.id == conn && c.listening_port > 0)?;

@@ -145,7 +145,7 @@ impl MasterSide {
         if let Some((incarnation, upto)) = member.and_then(|at| number(at + 1).zip(number(at + 3)))
             && upto <= self.log.offset()
         {
-            self.watermarks.in_sync().ack(id, incarnation, upto);
+            self.watermarks.ack_as_member(id, now, incarnation, upto);
         }
     }
 

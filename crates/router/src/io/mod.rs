@@ -149,6 +149,12 @@ impl Router {
         self.common.unseen_scripts()
     }
 
+    /// A function that has it ask the cluster's nodes for their routes at once. That function does not keep the router alive.
+    pub fn refresher(&self) -> Box<dyn Fn() + Send + Sync> {
+        let discovery = Arc::downgrade(&self.discovery);
+        Box::new(move || discovery.upgrade().iter().for_each(|it| it.refresh()))
+    }
+
     /// How to lead its clients elsewhere.
     pub fn steering(&self) -> &Steering {
         &self.credentials.steering

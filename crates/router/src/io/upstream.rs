@@ -16,7 +16,7 @@ use os::mio::event::Event;
 use os::mio::net::TcpStream;
 use os::mio::{Registry, Token};
 use runtime::channel::handshake::{VERSION, Welcome};
-use runtime::channel::{Channel, SCRATCH_BYTES, Selector, Trunk};
+use runtime::channel::{Channel, RouterId, SCRATCH_BYTES, Selector, Trunk};
 use slab::Slab;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -225,8 +225,10 @@ impl Upstream {
                     self.dial(registry, node, Token(TOKEN_BASE + self.trunks.vacant_key()));
                 let socket =
                     socket.inspect_err(|_| _ = self.unreachable.entry(node).or_insert(now))?;
-                let (timeout_ms, mut request) =
-                    (self.options.heartbeat_timeout.to_string(), Buffer::default());
+                let (timeout_ms, mut request) = (
+                    self.options.heartbeat_timeout.unwrap_or(crate::HEARTBEAT_MS).to_string(),
+                    Buffer::default(),
+                );
                 request.extend(&frame::command(["ROUTER", "CHANNELS", VERSION, &timeout_ms, &ids]));
                 self.trunks.insert(Outbound {
                     node,
@@ -327,7 +329,10 @@ impl Upstream {
                 welcome.pool_bytes.into_iter().for_each(|bytes| {
                     outbound.trunk.agree_on_pools(bytes, super::memory::spare_bytes(&self.options))
                 });
-                let id = welcome.knows_routers.then_some(self.router_id);
+                let has_default_heartbeat = self.options.heartbeat_timeout.is_none();
+                let id = welcome
+                    .knows_routers
+                    .then_some(RouterId { id: self.router_id, has_default_heartbeat });
                 outbound.trunk.start(now, stream, id, outbound.login.as_ref().map(words));
                 outbound.is_introduced = id.is_some();
                 if outbound.is_introduced && outbound.owes_report {

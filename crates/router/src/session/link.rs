@@ -19,8 +19,10 @@ pub(super) const SETUP_MS: u64 = 5000;
 const HEDGE_MS: u64 = 100;
 /// How long a former master may be silent while it owes replies. After a switchover they are on their way.
 pub(super) const GRACE_MS: u64 = 2000;
-/// The same if it was replaced because it is down, or if its successor can tell what became of the requests.
+/// The same if it was replaced because it is down.
 const DOWN_GRACE_MS: u64 = 100;
+/// The same if its successor can tell what became of the requests.
+const RESUME_GRACE_MS: u64 = 30;
 
 /// The reply that a link expects next.
 #[derive(Clone, Copy)]
@@ -192,8 +194,11 @@ impl Link {
         // The report that a master is down may come after the name of its successor, or never.
         let is_sync = self.offer.as_ref().is_some_and(|offer| offer.is_sync);
         let can_resume = is_sync && self.lease.is_some() && !self.is_streaming;
-        let is_brief = can_resume || cx.topology.is_down(self.node);
-        let grace_ms = if is_brief { DOWN_GRACE_MS } else { GRACE_MS };
+        let grace_ms = match can_resume {
+            true => RESUME_GRACE_MS,
+            false if cx.topology.is_down(self.node) => DOWN_GRACE_MS,
+            false => GRACE_MS,
+        };
         match &mut self.health {
             Health::Broken => {}
             Health::Retired { grace_ms: earlier } => *earlier = grace_ms.min(*earlier),

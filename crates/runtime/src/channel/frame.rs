@@ -17,6 +17,15 @@ pub fn data_header(channel: u32, payload: &[u8]) -> [u8; HEADER_BYTES] {
 /// The longest address of a client.
 pub const ADDRESS_MAX: usize = 128;
 
+/// How a router introduces itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RouterId {
+    /// All its trunks share it.
+    pub id: u64,
+    /// Nobody has set its heartbeat timeout, so the node may shorten that.
+    pub has_default_heartbeat: bool,
+}
+
 /// One message about a channel, or about the trunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame<'a> {
@@ -36,8 +45,8 @@ pub enum Frame<'a> {
     /// Asks for a sign of life, which any frame gives.
     Ping,
     Pong,
-    /// The router's ID, which all its trunks share. Only a node that knows routers gets this and the next.
-    Router(u64),
+    /// Only a node that knows routers gets this and the next.
+    Router(RouterId),
     /// After a change of masters, the router has brought all its clients here.
     Returned,
     /// The login that vouches for the addresses of later channels.
@@ -72,7 +81,9 @@ impl<'a> Frame<'a> {
             Frame::Close => put(b'C', &[]),
             Frame::Ping => put(b'?', &[]),
             Frame::Pong => put(b'!', &[]),
-            Frame::Router(id) => put(b'I', &[&id.to_le_bytes()]),
+            Frame::Router(RouterId { id, has_default_heartbeat }) => {
+                put(b'I', &[&id.to_le_bytes(), &[u8::from(has_default_heartbeat)]])
+            }
             Frame::Returned => put(b'B', &[]),
             Frame::Login { user, password } => put(b'L', &[user, b"\0", password]),
         }
@@ -101,9 +112,10 @@ impl<'a> Frame<'a> {
             (b'C', []) => Frame::Close,
             (b'?', []) => Frame::Ping,
             (b'!', []) => Frame::Pong,
-            (b'I', &[a, b, c, d, e, f, g, h]) => {
-                Frame::Router(u64::from_le_bytes([a, b, c, d, e, f, g, h]))
-            }
+            (b'I', &[a, b, c, d, e, f, g, h, flag @ (0 | 1)]) => Frame::Router(RouterId {
+                id: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+                has_default_heartbeat: flag == 1,
+            }),
             (b'B', []) => Frame::Returned,
             (b'L', _) => {
                 let at =

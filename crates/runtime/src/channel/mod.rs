@@ -21,7 +21,7 @@ mod selector;
 mod tests;
 mod trunk;
 
-pub use frame::printable;
+pub use frame::{RouterId, printable};
 pub use pool::Pool;
 pub use selector::{Ready, Selector};
 pub use trunk::{Arrival, SCRATCH_BYTES, Trunk, fuzz};

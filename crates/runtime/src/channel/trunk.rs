@@ -1,6 +1,6 @@
 //! One socket that carries many channels. One event loop reads it, and each loop that owns one of its channels writes to it.
 
-use super::frame::{Frame, PAYLOAD_MAX, Violation, data_header};
+use super::frame::{Frame, PAYLOAD_MAX, RouterId, Violation, data_header};
 use super::handshake::Welcome;
 use super::{
     Channel, Endpoint, LARGE_BYTES, Peer, Pool, Ready, Selector, SharedEndpoint, Side, lock,
@@ -27,7 +27,7 @@ pub enum Arrival {
     /// The router's user and password.
     Login(Vec<u8>, Vec<u8>),
     /// The router's ID.
-    Router(u64),
+    Router(RouterId),
     /// See [`Trunk::report_return`].
     Returned,
 }
@@ -235,7 +235,7 @@ impl Trunk {
         &self,
         now: MonoMs,
         stream: Stream,
-        id: Option<u64>,
+        id: Option<RouterId>,
         login: Option<(&[u8], &[u8])>,
     ) {
         let mut first = Vec::new();

@@ -382,7 +382,9 @@ fn set_option(c: &Core, m: &mut Master, option: &str, values: &[String]) -> Resu
     };
     let text = (!value.is_empty()).then(|| value.to_string());
     match option {
-        "down-after-milliseconds" => m.down_after = time(1)? as u64,
+        "down-after-milliseconds" => {
+            (m.down_after, m.machines.has_auto_timeout) = (time(1)? as u64, false)
+        }
         "failover-timeout" => m.failover_timeout = time(1)? as u64,
         "parallel-syncs" => m.parallel_syncs = number(1)?,
         "quorum" => m.quorum = number(1)? as u64,

@@ -70,7 +70,8 @@ impl Sentinel {
         if m.failover != Failover::Idle {
             fields.push(("failover-state", m.failover.word().to_string()));
         }
-        self.clocks(&mut fields, link, m.node.s_down, m.o_down, m.down_after);
+        let down_after = crate::liveness::timeout_ms(&self.c, m);
+        self.clocks(&mut fields, link, m.node.s_down, m.o_down, down_after);
         self.role_fields(&mut fields, &m.node);
         fields.push(("config-epoch", m.config_epoch.to_string()));
         fields.push(("num-slaves", m.replicas.len().to_string()));

@@ -202,7 +202,13 @@ impl Driver {
 
     fn input(&mut self, node: &Node, input: Input<'_>) {
         let Some(input) = self.check_login(node, input) else { return };
-        node.drive_cluster(|machine, now| machine.handle_input(now, input));
+        let is_handing_over = node.drive_cluster(|machine, now| {
+            machine.handle_input(now, input);
+            machine.wants_offset()
+        });
+        if is_handing_over {
+            node.ha().wake_sync();
+        }
         self.carry_out(node);
     }
 
@@ -246,6 +252,7 @@ impl Driver {
         let routes = node.cluster().published();
         if self.routes != routes {
             self.routes = routes;
+            node.managed().note_routes();
             node.ha().wake_sync();
             // The thread lives as long as the process.
             let _ = self.orders.send(Order::Routes);

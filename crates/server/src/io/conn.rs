@@ -190,13 +190,13 @@ impl Conn {
     }
 
     /// Whether it waits for an element that would not reach its client. Ask several times a second.
-    pub fn is_wait_abandoned(&self, now: stdx::MonoMs) -> bool {
+    pub fn is_wait_abandoned(&self, node: &Node, now: stdx::MonoMs) -> bool {
         let Some((routed, channel)) = self.routed.as_ref().zip(self.stream.channel()) else {
             return false;
         };
         let Some(BlockedOn::Keys(blocked)) = self.session.blocked_on() else { return false };
         self.was_ended
-            || (blocked.is_pop() && channel.is_peer_silent(now, routed.heartbeat_timeout_ms))
+            || (blocked.is_pop() && channel.is_peer_silent(now, routed.heartbeat.timeout_ms(node)))
     }
 
     /// For how long it has been idle as `timeout` means it; ask several times a second.

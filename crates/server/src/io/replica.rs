@@ -120,7 +120,7 @@ enum Step {
 const TURN_BYTES: usize = 256 << 10;
 
 /// The shortest time between two reports of a turn.
-const SERVED_PERIOD_MS: u64 = 50;
+const SERVED_PERIOD_MS: u64 = 10;
 
 /// What sending came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

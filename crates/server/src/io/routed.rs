@@ -12,6 +12,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Below the ports that Linux gives to outgoing connections.
 const ALIAS_PORTS: Range<u16> = 1024..32768;
 
+/// A router's heartbeat timeout.
+#[derive(Clone, Copy)]
+pub struct Heartbeat {
+    /// What the router has asked for.
+    pub timeout_ms: u64,
+    /// Nobody has set it.
+    pub is_default: bool,
+}
+
+impl Heartbeat {
+    /// The timeout in force on this node.
+    pub fn timeout_ms(self, node: &node::Node) -> u64 {
+        let shorter = node.managed().heartbeat_timeout().filter(|_| self.is_default);
+        self.timeout_ms.min(shorter.unwrap_or(u64::MAX))
+    }
+}
+
 /// What a connection on a channel has beyond one on a socket.
 pub struct Routed {
     /// The address under which operators see it.
@@ -21,7 +38,7 @@ pub struct Routed {
     /// The ID by which the router has introduced itself.
     pub router_id: u64,
     /// How long its router may be silent before it gets no more elements.
-    pub heartbeat_timeout_ms: u64,
+    pub heartbeat: Heartbeat,
     /// Reserves `addr`, if that is not the client's own.
     pub alias: Option<Alias>,
 }
@@ -97,7 +114,7 @@ impl LocalNode for Shared {
                 addr: client.into(),
                 is_believed: true,
                 router_id: self.node.router_id(),
-                heartbeat_timeout_ms: u64::MAX,
+                heartbeat: Heartbeat { timeout_ms: u64::MAX, is_default: false },
                 alias: None,
             };
             let new = NewConn::routed(channel, router, addr::show(node), routed);

@@ -6,7 +6,7 @@ use crate::roles::{self, Roles};
 use group::controller::{Action, Monitored, SentinelAction};
 use group::wire::{Machine, PORT_FIELD, Saved};
 use runtime::log;
-use sentinel::GroupSettings;
+use sentinel::{GroupSettings, Machines};
 use std::sync::Arc;
 
 const FAILOVER_TIMEOUT_MS: u64 = 10_000;
@@ -22,7 +22,13 @@ impl Sentinel {
         Sentinel { options, settings: None }
     }
 
-    fn settings(&self, saved: &Saved, down_after_ms: u64, quorum: u64) -> GroupSettings {
+    fn settings(
+        &self,
+        saved: &Saved,
+        down_after_ms: u64,
+        quorum: u64,
+        machines: Machines,
+    ) -> GroupSettings {
         let options = &self.options;
         let login = roles::login_words(roles::peer_login(options, saved));
         let peer_login = match &options.sentinel_password {
@@ -39,6 +45,7 @@ impl Sentinel {
             error_grace_ms: options.error_grace_ms.max(down_after_ms),
             failover_timeout_ms: FAILOVER_TIMEOUT_MS,
             quorum,
+            machines,
         }
     }
 }
@@ -73,9 +80,23 @@ impl Adapter for Sentinel {
         };
         let name = &self.options.name;
         match action {
-            SentinelAction::Monitor { master, down_after_ms, quorum } => {
-                let (before, settings) =
-                    (self.settings.as_ref(), self.settings(saved, *down_after_ms, *quorum));
+            SentinelAction::Monitor {
+                master,
+                down_after_ms,
+                quorum,
+                machines,
+                has_auto_timeout,
+                needs_consent,
+            } => {
+                let machines = Machines {
+                    addresses: machines.clone(),
+                    has_auto_timeout: *has_auto_timeout,
+                    needs_consent: *needs_consent,
+                };
+                let (before, settings) = (
+                    self.settings.as_ref(),
+                    self.settings(saved, *down_after_ms, *quorum, machines),
+                );
                 if master.is_some() || before != Some(&settings) {
                     sentinel.act(|it, now| it.manage(now, name, master.clone(), before, &settings));
                     self.settings = Some(settings);

@@ -52,9 +52,9 @@ struct Arguments {
     /// Print the timings of Sentinel failovers.
     #[arg(long, group = "setup")]
     timings: bool,
-    /// Print how long clients of `redoubt node` pause when a machine fails, over --seeds seeds.
-    #[arg(long, group = "setup")]
-    pauses: bool,
+    /// Print how long clients of `redoubt node` pause when a machine fails, over --seeds seeds. A text chooses the rows that contain it.
+    #[arg(long, group = "setup", value_name = "TEXT", num_args = 0..=1, default_missing_value = "")]
+    pauses: Option<String>,
     /// Print the bus traffic of a cluster of this size.
     #[arg(long, group = "setup", value_name = "NODES", value_parser = clap::value_parser!(u16).range(6..=16384))]
     traffic: Option<u16>,
@@ -86,8 +86,10 @@ fn main() -> ExitCode {
         eprintln!("The simulator unwinds killed processes. Use `cargo xtask sim`, not --release.");
         return ExitCode::from(2);
     }
-    if arguments.pauses {
-        print!("{}", sim::pauses::table(arguments.first..arguments.first + arguments.seeds));
+    if let Some(text) = &arguments.pauses {
+        let all = arguments.first..arguments.first + arguments.seeds;
+        let seeds = arguments.seed.map_or(all, |seed| seed..seed + 1);
+        print!("{}", sim::pauses::table(text, seeds, arguments.seed.is_some()));
         return ExitCode::SUCCESS;
     }
     let (flag, run): (&str, Run) = match arguments {

@@ -1,5 +1,7 @@
 //! Bounds on the pauses, and what follows an event.
 
+mod timeouts;
+
 use super::{Event::*, Shape::*, Victims::*, *};
 
 #[track_caller]
@@ -19,13 +21,32 @@ fn a_killed_machine_pauses_clients_briefly() {
 
 #[test]
 fn a_silent_master_costs_little_more_than_its_timeout() {
-    assert_pause(1400, Group, Stopped, Master);
-    assert_pause(1400, Group, CutOff, Master);
+    assert_pause(750, Group, Stopped, Master);
+    assert_pause(750, Group, CutOff, Master);
+    assert_pause(750, Shard, CutOff, Master);
+}
+
+#[test]
+fn a_silent_replica_is_left_behind_quickly() {
+    assert_pause(250, Group, Stopped, Replica);
+    assert_pause(250, Shard, CutOff, Replica);
+}
+
+#[test]
+fn a_planned_restart_waits_for_no_lease() {
+    assert_pause(100, Group, Restarted, Master);
+    assert_pause(100, Shard, Restarted, Master);
+}
+
+#[test]
+fn a_master_with_a_full_disk_is_replaced_within_a_second() {
+    assert_pause(1000, Group, FullDisk, Master);
+    assert_pause(1000, Shard, FullDisk, Master);
 }
 
 #[test]
 fn the_timeouts_of_a_master_and_a_replica_do_not_add_up() {
-    assert_pause(1500, Five, CutOff, Both);
+    assert_pause(1000, Five, CutOff, Both);
 }
 
 /// TCP's next retransmission would come 10 s after the network.
@@ -58,6 +79,44 @@ impl Scene {
         reply.take().unwrap_or(resp::Value::Null)
     }
 
+    fn node(&self, host: HostId) -> Arc<node::Node> {
+        self.world.sim.inspect(host, Service::node).flatten().unwrap()
+    }
+
+    fn full_syncs(&self) -> u64 {
+        let of = |host: &HostId| {
+            self.world.sim.on(*host, || self.node(*host).repl().master().stats().full)
+        };
+        self.hosts.iter().map(of).sum()
+    }
+
+    /// The generation, epoch and version of the first machine's record.
+    fn stamp(&self) -> [u64; 3] {
+        let card = card(&self.world, self.hosts[0]).unwrap();
+        card.health.vitals.as_ref().unwrap().in_sync.as_ref().unwrap().stamp
+    }
+
+    /// Plays an event on the machine at this place, and returns the pause.
+    fn pause_after(&mut self, event: Event, at: usize) -> u64 {
+        let (since_us, victim) = (self.world.now_us(), self.hosts[at]);
+        self.hit(event, victim);
+        self.world.run_ms(3000);
+        let ms = self.pause_ms(since_us, &[victim]);
+        self.world.assert_clean();
+        ms
+    }
+
+    fn stall_for(&mut self, hosts: &[HostId], ms: u64) {
+        hosts.iter().for_each(|host| self.world.stall(*host));
+        self.world.run_ms(ms);
+        hosts.iter().for_each(|host| self.world.resume(*host));
+    }
+
+    fn codes(&self) -> Vec<String> {
+        let status = self.world.sim.inspect(self.hosts[0], Service::verdict).unwrap();
+        status.findings.iter().map(|it| it.code.to_string()).collect()
+    }
+
     /// Stops the clients for a moment, so that no write is under way.
     fn between_writes(&mut self, action: impl FnOnce(&mut Scene)) {
         let clients = self.world.hosts(Program::Client);
@@ -72,7 +131,8 @@ impl Scene {
 fn a_master_that_was_replaced_during_a_stall_needs_no_full_sync() {
     for shape in [Group, Shard] {
         let mut scene = Scene::new(1, shape);
-        let since_us = scene.world.now_us();
+        let (since_us, full_syncs) = (scene.world.now_us(), scene.full_syncs());
+        assert!(full_syncs > 0);
         for suspends in [false, true, false] {
             let master = scene.hosts[0];
             scene.call(master, &["SET", "expiring", "1", "PX", "1000"]);
@@ -88,12 +148,7 @@ fn a_master_that_was_replaced_during_a_stall_needs_no_full_sync() {
         }
         scene.pause_ms(since_us, &[]);
         scene.world.assert_clean();
-        let full_syncs = scene.world.lines(None, "Full resync");
-        assert!(
-            full_syncs.iter().all(|it| it.at_us < since_us),
-            "{}{shape:?}",
-            scene.world.log_text()
-        );
+        assert_eq!(scene.full_syncs(), full_syncs, "{}{shape:?}", scene.world.log_text());
     }
 }
 
@@ -103,12 +158,12 @@ fn a_master_that_was_not_replaced_goes_on_at_once() {
         let mut scene = Scene::new(1, shape);
         let (since_us, master) = (scene.world.now_us(), scene.hosts[0]);
         scene.world.stall(master);
-        scene.world.run_ms(500);
+        scene.world.run_ms(360);
         scene.world.resume(master);
         scene.world.run_ms(2000);
         let ms = scene.pause_ms(since_us, &[]);
         scene.world.assert_clean();
-        assert!(ms < 600, "{}{shape:?}: {ms} ms", scene.world.log_text());
+        assert!(ms < 460, "{}{shape:?}: {ms} ms", scene.world.log_text());
     }
 }
 
@@ -159,4 +214,26 @@ fn no_machine_says_ok_before_a_replaced_master_is_a_copy_again() {
         scene.settle();
     }
     scene.world.assert_clean();
+}
+
+#[test]
+fn another_server_counts_only_if_it_asks_for_sync_mode() {
+    for (mode, copies, words) in [("async", 3, "It is no copy"), ("sync", 4, "counts as a copy")] {
+        let mut scene = Scene::new(1, Group);
+        let master = scene.world.sim.ip(scene.hosts[0]);
+        let config = format!(
+            "replicaof {master} 6380\nrequirepass {PASSWORD}\nmasterauth {PASSWORD}\ndatabases 1\nreplication-mode {mode}\n"
+        );
+        let server = scene.world.add(Program::Node, &config);
+        scene.world.start(server);
+        scene.world.run_ms(25_000);
+        let status = scene.world.sim.inspect(scene.hosts[1], Service::verdict).unwrap();
+        let note = status.findings.iter().find(|it| it.code == group::wire::Code::OtherServer);
+        assert!(note.is_some_and(|it| it.text.contains(words)), "{status:?}");
+        assert_eq!(status.state, group::verdict::State::Ok);
+        assert_eq!(card(&scene.world, scene.hosts[0]).unwrap().health.copies, copies);
+        scene.pause_after(Killed, 0);
+        scene.world.run_ms(12_000);
+        assert!(mode == "sync" || scene.world.link_up(server), "{}", scene.world.log_text());
+    }
 }

@@ -83,6 +83,9 @@ impl SyncDriver {
                 .into_iter()
                 .map(|(_, incarnation, offset)| (incarnation, offset))
                 .collect(),
+            behind: (ha.commit.replicas().behind(now).into_iter())
+                .map(|(id, behind)| (id, (behind.offset, behind.excess_ms)))
+                .collect(),
             unserved: ha.commit.replicas().unserved(now),
             busy_ms: if gate.is_on() { ha.repl.activity.busy_ms(now) } else { 0 },
             wants_sync: config.replication_mode == ReplicationMode::Sync,

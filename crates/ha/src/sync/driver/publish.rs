@@ -21,7 +21,11 @@ impl SyncDriver {
                 && record.members.len() > record.minimum()
                 && self.agent.hears_most_voters(|_| true)
         };
+        let me = report.summary.member.incarnation;
+        let is_listed = report.committed.as_ref().is_some_and(|record| record.has_incarnation(me));
+        let listed_at = is_listed.then_some((me, now)).or(lock(&ha.sync.published).listed_at);
         let shown = Published {
+            listed_at,
             report: Some(report.clone()),
             trouble: report
                 .trouble

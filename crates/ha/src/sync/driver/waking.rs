@@ -5,7 +5,7 @@ use crate::{ClientOrder, Ha};
 use stdx::MonoMs;
 
 /// A gap between two turns of the process that may have been long enough for an election. An idle process has gaps of 200 ms.
-const STALL_MS: u64 = 450;
+const STALL_MS: u64 = 350;
 /// Without an answer, it goes on after this time. Its members still keep it from acknowledging a write if it has been replaced.
 const WAKING_MS: u64 = 1000;
 

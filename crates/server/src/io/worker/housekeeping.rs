@@ -108,7 +108,7 @@ impl EventLoop {
                 conn.session.info.router.dismiss();
                 close.push(at);
             }
-            if conn.is_wait_abandoned(now.mono()) {
+            if conn.is_wait_abandoned(&self.shared.node, now.mono()) {
                 self.shared.node.recall_wait(&conn.session, RECALLED);
             }
             resume |= conn.session.is_held();

@@ -6,14 +6,14 @@ use super::arrivals::{DESCRIPTORS, FULL};
 use super::{EventLoop, NewConn, TRUNK_BASE};
 use crate::io::addr;
 use crate::io::conn::Conn;
-use crate::io::routed::{Routed, pool_bytes};
+use crate::io::routed::{Heartbeat, Routed, pool_bytes};
 use crate::io::stream::Stream;
 use node::{ClientInfo, Message, Node};
 use os::mio::Token;
 use os::mio::event::Event;
 use resp::{Args, Reply};
 use runtime::channel::handshake::{VERSION, Welcome};
-use runtime::channel::{Arrival, Channel, Ready, SCRATCH_BYTES, Selector, Trunk};
+use runtime::channel::{Arrival, Channel, Ready, RouterId, SCRATCH_BYTES, Selector, Trunk};
 use slab::Slab;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -35,7 +35,7 @@ struct Inbound {
     /// The connection that it began as.
     router: Arc<ClientInfo>,
     peer: SocketAddr,
-    heartbeat_timeout_ms: u64,
+    heartbeat: Heartbeat,
     router_id: u64,
     /// It is checked for each new channel, so a change of users applies at once.
     login: (Vec<u8>, Vec<u8>),
@@ -166,7 +166,7 @@ impl EventLoop {
             trunk: Trunk::accept(&self.trunks.selector, self.worker.now.mono(), stream, welcome),
             router,
             peer,
-            heartbeat_timeout_ms: timeout_ms.into(),
+            heartbeat: Heartbeat { timeout_ms: timeout_ms.into(), is_default: false },
             router_id: node::replay::UNNAMED,
             login: (b"default".into(), Vec::new()),
             is_read_closed: false,
@@ -223,7 +223,10 @@ impl EventLoop {
                     self.shared.node.note_router_login(&inbound.router, &user, &password);
                     inbound.login = (user, password);
                 }
-                Arrival::Router(id) => self.trunks.inbound[at].router_id = id,
+                Arrival::Router(RouterId { id, has_default_heartbeat }) => {
+                    let inbound = &mut self.trunks.inbound[at];
+                    (inbound.router_id, inbound.heartbeat.is_default) = (id, has_default_heartbeat);
+                }
                 Arrival::Returned => {
                     self.shared.node.note_router_return(self.trunks.inbound[at].router_id)
                 }
@@ -241,11 +244,10 @@ impl EventLoop {
     }
 
     fn open_channel(&mut self, at: usize, channel: Channel, client: String) {
-        let Inbound { ref router, peer, heartbeat_timeout_ms, router_id, ref login, .. } =
+        let Inbound { ref router, peer, heartbeat, router_id, ref login, .. } =
             self.trunks.inbound[at];
         let is_believed = self.shared.node.believes_router(router, &login.0, &login.1);
-        let mut routed =
-            Routed { addr: client, is_believed, router_id, heartbeat_timeout_ms, alias: None };
+        let mut routed = Routed { addr: client, is_believed, router_id, heartbeat, alias: None };
         if !is_believed {
             routed.alias = self.shared.handover.aliases.take(peer.ip());
             routed.addr = addr::show(routed.alias.as_ref().map_or(peer, |alias| alias.1));

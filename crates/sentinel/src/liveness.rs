@@ -1,0 +1,117 @@
+//! `down-after-milliseconds auto`: tells a silent machine from a data node that is held up.
+//!
+//! A PING to the data port can wait behind a large value, or for a lost packet. So when the master is late, the sentinel on the
+//! master's machine is asked too. That *witness* has its own port, connection and threads.
+//!
+//! | the witness | the master is down after |
+//! |---|---|
+//! | is silent too | the [`AutoTimeout`] |
+//! | hears its data node, or cannot be asked | the ordinary timeout |
+//! | waits for its data node too | [`HELD_UP_MS`] |
+
+use crate::core::Core;
+use crate::link::{LinkId, Pending};
+use crate::model::Master;
+use membership::AutoTimeout;
+use stdx::MonoMs;
+
+/// How late the master must be before the witness is asked, and the pause between two questions.
+const ASK_MS: u64 = 100;
+/// A witness that has not heard its data node for this long is waiting for it. It sends a PING at least every 150 ms.
+const UNHEARD_MS: u64 = 250;
+/// How long a data node may be held up on a machine that answers.
+const HELD_UP_MS: u64 = 5000;
+
+/// What a sentinel knows of the master's machine.
+#[derive(Debug, Default)]
+pub(crate) struct Liveness {
+    timeout: AutoTimeout,
+    asked_at: MonoMs,
+    answered_at: MonoMs,
+    /// When the witness last said that it waits too.
+    held_up_at: MonoMs,
+    /// A silence that has not ended: the data node's link, which outlasts a failover, and the start.
+    silence: Option<(LinkId, MonoMs)>,
+}
+
+/// What replaces the ordinary timeout.
+pub(crate) enum Verdict {
+    MachineIsSilent,
+    NodeIsHeldUp,
+}
+
+fn is_on(c: &Core, m: &Master) -> bool {
+    m.machines.has_auto_timeout && crate::sync::is_on(c, m)
+}
+
+/// The master's `down-after-milliseconds`, as SENTINEL MASTER shows it.
+pub(crate) fn timeout_ms(c: &Core, m: &Master) -> u64 {
+    if is_on(c, m) { m.liveness.timeout.ms(c.now()) } else { m.down_after }
+}
+
+fn witness(m: &Master) -> Option<&String> {
+    let (host, port) = m.machines.sentinel_beside(&m.node.addr)?.as_ref()?;
+    m.peers.iter().find(|(_, peer)| peer.addr.is(host, *port)).map(|(key, _)| key)
+}
+
+/// A peer has answered SENTINEL MASTER. `unheard_ms` is the age of the master's last reply to that peer.
+pub(crate) fn answered(c: &Core, m: &mut Master, peer: &str, unheard_ms: Option<u64>) {
+    if witness(m).is_some_and(|key| key == peer) {
+        m.liveness.answered_at = c.now();
+        if unheard_ms.is_some_and(|ms| ms >= UNHEARD_MS) {
+            m.liveness.held_up_at = c.now();
+        }
+    }
+}
+
+/// Asks the witness if that is due, and judges the master.
+pub(crate) fn judge(c: &mut Core, m: &mut Master) -> Option<Verdict> {
+    end_silence(c, m);
+    let link = c.link(m.node.link);
+    let owed_since = link.down_clock.filter(|_| link.ever_up && is_on(c, m))?.max(link.last_pong);
+    let heard = link.last_pong.max(m.liveness.answered_at);
+    if !c.io.due(owed_since, ASK_MS) {
+        return None;
+    }
+    let is_held_up = if m.machines.sentinel_beside(&m.node.addr)?.is_none() {
+        // This sentinel is the witness.
+        true
+    } else {
+        // A Sentinel port that was lost before the data port says nothing about the machine.
+        let key =
+            witness(m).filter(|key| m.peers[*key].s_down.is_none_or(|at| at >= owed_since))?;
+        ask(c, m, key.clone());
+        let asked = owed_since.max(m.liveness.answered_at);
+        m.liveness.silence = Some((m.node.link, asked));
+        let deadline = m.liveness.timeout.deadline(c.now(), heard, asked, c.last_late);
+        // A judgement stands until the machine answers.
+        let stands = m.node.s_down.is_some_and(|at| heard < at);
+        if stands || c.io.due(deadline, 0) {
+            return Some(Verdict::MachineIsSilent);
+        }
+        m.liveness.held_up_at > owed_since && !c.io.due(m.liveness.held_up_at, m.down_after)
+    };
+    (is_held_up && !c.io.due(owed_since, HELD_UP_MS.min(m.error_grace)))
+        .then_some(Verdict::NodeIsHeldUp)
+}
+
+fn ask(c: &mut Core, m: &mut Master, peer: String) {
+    let link = m.peers[&peer].link;
+    let is_asked = c.link(link).awaits(|pending| matches!(pending, Pending::Confirm { .. }));
+    if !is_asked && c.io.due(m.liveness.asked_at, ASK_MS) {
+        m.liveness.asked_at = c.now();
+        c.send(link, Pending::Confirm { master: m.id, peer }, &["SENTINEL", "MASTER", &m.name]);
+        c.io.wake_at(c.now() + ASK_MS);
+    }
+}
+
+/// Learns from a silence that is over. This sentinel's own stalls are not part of it.
+fn end_silence(c: &Core, m: &mut Master) {
+    let Some((id, since)) = m.liveness.silence else { return };
+    let witnessed = Some(m.liveness.answered_at).filter(|_| id == m.node.link);
+    let heard = c.links.get(&id).map(|link| link.last_pong).max(witnessed);
+    if let Some(at) = heard.filter(|at| *at > since) {
+        m.liveness.silence = None;
+        m.liveness.timeout.note_silence(at, at.since(since.max(c.last_late)));
+    }
+}
