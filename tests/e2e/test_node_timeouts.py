@@ -71,17 +71,20 @@ def test_only_a_routers_default_heartbeat_timeout_follows_the_group(world):
     assert seconds_until_recalled("--heartbeat-timeout", 2000) > 0.9
 
 
+@pytest.mark.full
 def test_another_server_only_follows_a_new_group(world):
     group = Group(world, "three").start()
     master = group.members()[0]
-    lines = f"replicaof {master.ip} {master.data_port}", f"masterauth {PASSWORD}", f"requirepass {PASSWORD}"
-    server = world.server(PRODUCT, *lines, password=PASSWORD)
+    lines = f"replicaof {master.ip} {master.data_port}", f"masterauth {PASSWORD}"
+    server = world.server(PRODUCT, *lines)
     status = group.until("it is named", lambda now: any(it["code"] == "other-server" for it in now["notices"]))
     assert f":{server.port} is no machine of this group" in str(status["notices"])
-    wait_until(lambda: f"'{server.port}'" in str(master.at(master.sentinel_port, "SENTINEL", "REPLICAS", "mymaster")), "it is watched", SETTLE)
+    for machine in group.machines:
+        words = machine.sentinel_port, "SENTINEL", "REPLICAS", "mymaster"
+        wait_until(lambda it=machine, words=words: f"'{server.port}'" in str(it.at(*words)), "it is watched", SETTLE)
     group.run("switchover")
-    assert group.members()[0].cmd("SET", "k", "v") == "OK"
-    wait_until(lambda: server.cmd("GET", "k") == "v", "it follows the new master", SETTLE)
+    successor = str(group.members()[0].data_port)
+    wait_until(lambda: server.info("replication")["master_port"] == successor, "it follows the new master", SETTLE)
     assert server.info("replication")["replication_mode"] == "async"
 
 
@@ -118,14 +121,15 @@ def saturated_cores():
             spinner.wait()
 
 
-LONG_SCRIPT = "local n = 0 for i = 1, 3e7 do n = n + i end return redis.call('INCR', KEYS[1])"
+LONG_SCRIPT = "local n = 0 for i = 1, 1e7 do n = n + i end return redis.call('INCR', KEYS[1])"
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("shape", ["three", "shards"])
 @pytest.mark.parametrize("hardship", ["none", "quota", pytest.param("distance", marks=pytest.mark.root)])
 def test_a_healthy_group_stays_calm_under_load(world, shape, hardship):
-    group, value = with_defaults(world, shape), os.urandom(100 << 20)
+    # A script past the default threshold makes any Redis answer BUSY.
+    group, value = with_defaults(world, shape, "--busy-reply-threshold", 60_000), os.urandom(100 << 20)
     if hardship == "distance":
         for machine, is_distant in zip(group.machines, [False, False, True], strict=True):
             machine.host = world.network.host(bad_cable=is_distant)

@@ -58,8 +58,16 @@ class Raw:
 
     def take(self, size):
         """The next so many bytes."""
-        while len(self.buffer) < size:
-            self._more()
+        parts, missing = [], size
+        while len(self.buffer) < missing:
+            parts.append(self.buffer)
+            missing, self.buffer = missing - len(self.buffer), b""
+            try:
+                self._more()
+            except OSError:
+                self.buffer = b"".join(parts)
+                raise
+        self.buffer = b"".join([*parts, self.buffer])
         taken, self.buffer = self.buffer[:size], self.buffer[size:]
         return taken
 

@@ -11,6 +11,7 @@ use stdx::MonoMs;
 #[derive(Debug, Default)]
 pub(crate) struct Liveness {
     is_on: bool,
+    has_disk_error: bool,
     timeout: AutoTimeout,
     /// When this process last woke from a stall.
     woke_at: MonoMs,
@@ -31,13 +32,21 @@ impl Cluster {
         self.liveness.is_on = is_on;
     }
 
+    /// Says whether the disk refuses writes, which unlike a slow disk is no false alarm. Call it with [`Cluster::set_trouble`].
+    pub fn set_disk_error(&mut self, has_error: bool) {
+        self.liveness.has_disk_error = has_error;
+    }
+
     /// How long this node must be unable to serve before it says so.
-    pub fn trouble_timeout_ms(&self) -> u64 {
-        if self.liveness.is_on { AutoTimeout::SHORTEST_MS } else { self.options.node_timeout }
+    pub(crate) fn trouble_timeout_ms(&self) -> u64 {
+        match self.liveness {
+            Liveness { is_on: true, has_disk_error: true, .. } => AutoTimeout::SHORTEST_MS,
+            _ => self.options.node_timeout,
+        }
     }
 
     pub(crate) fn is_master_silent(&self, node: &Node) -> bool {
-        let (now, Liveness { is_on, timeout, woke_at }) = (self.now.mono, &self.liveness);
+        let (now, Liveness { is_on, timeout, woke_at, .. }) = (self.now.mono, &self.liveness);
         // A suspicion stands until the node answers.
         let woke_at = if node.doubtful() { MonoMs(0) } else { *woke_at };
         // Probes and checks both happen in the periodic work, whose rounds are not exact.

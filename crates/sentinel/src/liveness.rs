@@ -7,7 +7,7 @@
 //! |---|---|
 //! | is silent too | the [`AutoTimeout`] |
 //! | hears its data node, or cannot be asked | the ordinary timeout |
-//! | waits for its data node too | [`HELD_UP_MS`] |
+//! | waits for its data node too | [`AutoTimeout::held_up_ms`], up to `error-grace` |
 
 use crate::core::Core;
 use crate::link::{LinkId, Pending};
@@ -19,8 +19,6 @@ use stdx::MonoMs;
 const ASK_MS: u64 = 100;
 /// A witness that has not heard its data node for this long is waiting for it. It sends a PING at least every 150 ms.
 const UNHEARD_MS: u64 = 250;
-/// How long a data node may be held up on a machine that answers.
-const HELD_UP_MS: u64 = 5000;
 
 /// What a sentinel knows of the master's machine.
 #[derive(Debug, Default)]
@@ -32,6 +30,8 @@ pub(crate) struct Liveness {
     held_up_at: MonoMs,
     /// A silence that has not ended: the data node's link, which outlasts a failover, and the start.
     silence: Option<(LinkId, MonoMs)>,
+    /// The same for a data node that is held up.
+    hold_up: Option<(LinkId, MonoMs)>,
 }
 
 /// What replaces the ordinary timeout.
@@ -91,8 +91,11 @@ pub(crate) fn judge(c: &mut Core, m: &mut Master) -> Option<Verdict> {
         }
         m.liveness.held_up_at > owed_since && !c.io.due(m.liveness.held_up_at, m.down_after)
     };
-    (is_held_up && !c.io.due(owed_since, HELD_UP_MS.min(m.error_grace)))
-        .then_some(Verdict::NodeIsHeldUp)
+    if is_held_up {
+        m.liveness.hold_up = Some((m.node.link, owed_since));
+    }
+    let limit = m.liveness.timeout.held_up_ms(c.now()).min(m.error_grace);
+    (is_held_up && !c.io.due(owed_since, limit)).then_some(Verdict::NodeIsHeldUp)
 }
 
 fn ask(c: &mut Core, m: &mut Master, peer: String) {
@@ -105,8 +108,15 @@ fn ask(c: &mut Core, m: &mut Master, peer: String) {
     }
 }
 
-/// Learns from a silence that is over. This sentinel's own stalls are not part of it.
+/// Learns from a hold-up or silence that is over. This sentinel's own stalls are not part of it.
 fn end_silence(c: &Core, m: &mut Master) {
+    if let Some((id, since)) = m.liveness.hold_up
+        && let Some(at) = c.links.get(&id).map(|link| link.last_pong).filter(|at| *at > since)
+    {
+        m.liveness.hold_up = None;
+        let ms = at.since(since.max(c.last_late));
+        m.liveness.timeout.note_hold_up(at, if ms < m.error_grace { ms } else { 0 });
+    }
     let Some((id, since)) = m.liveness.silence else { return };
     let witnessed = Some(m.liveness.answered_at).filter(|_| id == m.node.link);
     let heard = c.links.get(&id).map(|link| link.last_pong).max(witnessed);

@@ -250,7 +250,7 @@ impl Driver {
                 .group_settings()
                 .image()
                 .is_some_and(|it| it.directives.contains_key(ACK_TIMEOUT));
-            node.ha().set_drops_limping(!is_set && !self.options.has_ack_timeout);
+            node.ha().set_drops_limping(self.options.skips_slow_replicas.unwrap_or(!is_set));
         }
         Readings {
             now: now(),

@@ -23,7 +23,7 @@ use std::time::Duration;
 use textfile::TimeUnit::{Millis, Seconds};
 use topology::{Address, Login};
 
-/// Whoever sets this directive has said how long writes wait for a replica, so a limping one is not removed earlier.
+/// Whoever sets this directive has said how long writes wait for a replica, so by default a slow one is not removed earlier.
 pub(crate) const ACK_TIMEOUT: &str = "sync-ack-timeout";
 
 /// The text of `--help`.
@@ -84,6 +84,8 @@ TLS and logins:
 Failover and upkeep:
   --down-after-milliseconds MS  How long the master may be silent; `auto` begins at 500 and adapts
                                 [default: auto; in a group founded before 0.5.0, 1000]
+  --skip-slow-replicas yes|no   Stop waiting for a replica that falls behind another
+                                [default: yes, unless sync-ack-timeout has been set]
   --error-grace MS              How long it may be stuck in a command [default: 30000]
   --isolation-timeout SECONDS   Close the client port after this long without a master and most machines; 0 for never
                                 [default: 10; in a group founded by 0.2.0, never]
@@ -136,6 +138,7 @@ const OWN: &[&str] = &[
     "shutdown-notice",
     "verify-interval",
     DOWN_AFTER,
+    "skip-slow-replicas",
     "error-grace",
     "backup-to",
     "backup-keep",
@@ -206,8 +209,8 @@ pub struct Options {
     pub has_save: bool,
     /// `shutdown-on-sigterm` or `shutdown-on-sigint` was given.
     pub has_signal_flags: bool,
-    /// `sync-ack-timeout` is given.
-    pub has_ack_timeout: bool,
+    /// `skip-slow-replicas`, or `no` if only `sync-ack-timeout` is given.
+    pub skips_slow_replicas: Option<bool>,
     pub down_after_ms: Option<u64>,
     pub is_down_after_auto: bool,
     pub error_grace_ms: u64,
@@ -304,7 +307,9 @@ impl Options {
             has_signal_flags: ["shutdown-on-sigterm", "shutdown-on-sigint"]
                 .into_iter()
                 .any(|name| loaded.given.contains_key(name)),
-            has_ack_timeout: loaded.given.contains_key(ACK_TIMEOUT),
+            skips_slow_replicas: sources
+                .yes_or_no("skip-slow-replicas")
+                .or(loaded.given.contains_key(ACK_TIMEOUT).then_some(false)),
             down_after_ms: if is_down_after_auto {
                 None
             } else {

@@ -13,6 +13,8 @@ const THREE_MS: u64 = 60_000;
 const READMIT_MS: u64 = 500;
 /// The same for one that limps, from its last sign of that, up to 64 times as long.
 const LIMP_READMIT_MS: u64 = 5000;
+/// How much longer than the first replica another may need to connect to a new master, before that counts towards a lapse.
+const CONNECT_MS: u64 = 200;
 /// A longer pause between two steps means that the master itself has stalled.
 const STALL_MS: u64 = 300;
 
@@ -38,6 +40,8 @@ struct Replica {
     strikes: u32,
     readmit_at: MonoMs,
     lapses: Lapses,
+    /// How long it has not connected to this master, while another replica has.
+    unlinked_ms: u64,
     /// How often it began to limp, and until when it counts as limping.
     limps: u32,
     limps_until: MonoMs,
@@ -94,6 +98,11 @@ impl Agent {
     /// On a master: the nodes that [limp](super::limp) or keep [lapsing](super::lapse), which may include itself. There are none unless some replica is steady.
     pub fn limping(&self) -> &[Id] {
         &self.members.limping
+    }
+
+    /// On a master: whether this member is too far behind another replica.
+    pub fn has_lapsed(&self, member: &Member) -> bool {
+        self.members.has_lapsed(member)
     }
 
     /// Whether the group does better without this replica, if the minimum allows that.
@@ -241,7 +250,10 @@ impl Agent {
                 busy: self.roster.get(id).map_or(0, |node| node.busy_ms),
             });
             let is_awaited = members.contains(id) || replica.joining != Joining::No;
-            let behind = facts.behind.get(id).map(|(at, ms)| (*at, ms.saturating_sub(load_ms)));
+            let is_missed = acked.is_none() && !replica.was_linked && !facts.acks.is_empty();
+            replica.unlinked_ms = if is_missed { replica.unlinked_ms + step } else { 0 };
+            let behind = (facts.behind.get(id).map(|(at, ms)| (*at, ms.saturating_sub(load_ms))))
+                .or(is_missed.then(|| (0, replica.unlinked_ms.saturating_sub(CONNECT_MS))));
             self.members.is_busy |=
                 replica.lapses.observe(step, behind, replica.pace.busy_ms(), is_awaited);
             if replica.pace.is_silent && !replica.is_late && is_awaited {

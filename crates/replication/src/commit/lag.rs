@@ -17,7 +17,9 @@ pub struct Behind {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lag {
     pub acked: u64,
+    /// Each is an offset and when the fastest replica acknowledged it: the debt, and the newest, which becomes the next debt.
     debt: Option<(u64, MonoMs)>,
+    newest: (u64, MonoMs),
     /// The delays of its last two acknowledgements. The shorter one is its usual delay.
     delays: [u64; 2],
 }
@@ -25,8 +27,11 @@ pub(super) struct Lag {
 impl Lag {
     /// Some replica has acknowledged `fastest`.
     pub fn note_fastest(&mut self, now: MonoMs, fastest: u64) {
+        if fastest > self.newest.0 {
+            self.newest = (fastest, now);
+        }
         if fastest > self.acked {
-            self.debt.get_or_insert((fastest, now));
+            self.debt.get_or_insert(self.newest);
         }
     }
 
@@ -41,7 +46,7 @@ impl Lag {
 
     /// The master has not read its connection between these times, which therefore do not count.
     pub fn excuse(&mut self, from: MonoMs, to: MonoMs) {
-        if let Some((_, since)) = &mut self.debt {
+        for (_, since) in self.debt.iter_mut().chain([&mut self.newest]) {
             *since = *since + to.since(from.max(*since));
         }
     }
@@ -86,5 +91,8 @@ mod tests {
         lag.note_fastest(MonoMs(150), 20);
         lag.note_ack(MonoMs(160), 9);
         assert_eq!(lag.behind(MonoMs(300)), Some(Behind { offset: 10, excess_ms: 200 }));
+        lag.note_ack(MonoMs(300), 10);
+        lag.note_fastest(MonoMs(300), 20);
+        assert_eq!(lag.behind(MonoMs(310)), Some(Behind { offset: 20, excess_ms: 160 }));
     }
 }

@@ -222,8 +222,10 @@ impl Driver {
         });
         if due {
             let trouble = self.watch.trouble(&self.shared);
+            let has_disk_error = node.aof().error().is_some();
             node.drive_cluster(|machine, now| {
                 machine.set_facts(facts);
+                machine.set_disk_error(has_disk_error);
                 machine.set_trouble(now, trouble);
                 machine.handle_timeout(now);
             });

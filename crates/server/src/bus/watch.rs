@@ -44,8 +44,8 @@ impl Watch {
         let is_busy = is_stuck
             || node.scripts().is_busy()
             || shared.sleep_until_us.load(Relaxed) > node.host().mono_us();
-        let timeout_ms = node.drive_cluster(|it, _| it.trouble_timeout_ms());
-        let (now, grace_ms) = (node.now().mono(), self.error_grace_ms.saturating_sub(timeout_ms));
+        let (now, grace_ms) =
+            (node.now().mono(), self.error_grace_ms.saturating_sub(config.cluster_node_timeout));
         self.busy_since = self.busy_since.or(Some(now)).filter(|_| is_busy);
         let needs_rdb = config.stop_writes_on_bgsave_error && !config.save.is_empty();
         if node.persistence().is_loading() {

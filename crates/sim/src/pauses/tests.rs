@@ -85,7 +85,8 @@ impl Scene {
 
     fn full_syncs(&self) -> u64 {
         let of = |host: &HostId| {
-            self.world.sim.on(*host, || self.node(*host).repl().master().stats().full)
+            let node = self.node(*host);
+            self.world.sim.on(*host, || node.repl().master().stats().full)
         };
         self.hosts.iter().map(of).sum()
     }
@@ -222,7 +223,7 @@ fn another_server_counts_only_if_it_asks_for_sync_mode() {
         let mut scene = Scene::new(1, Group);
         let master = scene.world.sim.ip(scene.hosts[0]);
         let config = format!(
-            "replicaof {master} 6380\nrequirepass {PASSWORD}\nmasterauth {PASSWORD}\ndatabases 1\nreplication-mode {mode}\n"
+            "replicaof {master} 6380\nprotected-mode no\nmasterauth {PASSWORD}\ndatabases 1\nreplication-mode {mode}\n"
         );
         let server = scene.world.add(Program::Node, &config);
         scene.world.start(server);
@@ -232,7 +233,8 @@ fn another_server_counts_only_if_it_asks_for_sync_mode() {
         assert!(note.is_some_and(|it| it.text.contains(words)), "{status:?}");
         assert_eq!(status.state, group::verdict::State::Ok);
         assert_eq!(card(&scene.world, scene.hosts[0]).unwrap().health.copies, copies);
-        scene.pause_after(Killed, 0);
+        let ms = scene.pause_after(Killed, 0);
+        assert!(ms < 750, "{}{ms} ms", scene.world.log_text());
         scene.world.run_ms(12_000);
         assert!(mode == "sync" || scene.world.link_up(server), "{}", scene.world.log_text());
     }

@@ -59,11 +59,25 @@ impl SyncDriver {
         let is_news = report != before && (report.is_active || before.is_active);
         if is_news {
             log_changes(ha, &before, &report);
+            self.log_lapses(ha, &before, &report);
             if self.exchange.is_none() {
                 ha.plane.tell_sentinels(role::SYNC_BELL);
             }
         }
         self.send_envelopes(ha, now, &report, disk) || is_news
+    }
+
+    fn log_lapses(&self, ha: &Ha<'_>, before: &Report, report: &Report) {
+        let Some((old, new)) = before.committed.as_ref().zip(report.committed.as_ref()) else {
+            return;
+        };
+        let removed = old.members.iter().filter(|it| !new.has_incarnation(it.incarnation));
+        for member in removed.filter(|it| self.agent.has_lapsed(it)) {
+            let name = member.name.escape_debug();
+            let text =
+                format!("Writes stop waiting for {name}, which has fallen behind another replica.");
+            ha.plane.log(2, &text);
+        }
     }
 }
 

@@ -15,6 +15,12 @@ fn a_timeout_that_was_set_keeps_its_meaning() {
 }
 
 #[test]
+fn slow_replicas_can_be_skipped_although_a_timeout_is_set() {
+    let options = "--sync-ack-timeout 1000 --skip-slow-replicas yes";
+    assert!(Scene::with_options(1, Group, options).pause_after(CutOff, 1) <= 250);
+}
+
+#[test]
 fn a_distant_replica_stays_in_the_set() {
     for one_way_ms in [15, 100] {
         let mut scene = Scene::new(1, Group);
