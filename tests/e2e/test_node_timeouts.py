@@ -13,6 +13,7 @@ from group_shapes import Group
 from harness import PRODUCT, Raw, encode, text, wait_until
 from node_support import PASSWORD, SETTLE
 from router_support import Router
+from stored import pairs
 from web import probe
 
 pytestmark = pytest.mark.redoubt_only
@@ -89,9 +90,9 @@ def test_another_server_only_follows_a_new_group(world):
 
 
 class CpuQuota:
-    """A cgroup that gives a machine half a core."""
+    """A cgroup that gives a machine a share of one core."""
 
-    def __init__(self, machine):
+    def __init__(self, machine, share):
         own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
         name = next((name for name in own if "cpu" in name.split(",")), None)
         parent = Path("/sys/fs/cgroup", name, own[name].lstrip("/")) if name else Path("/sys/fs/cgroup")
@@ -99,7 +100,7 @@ class CpuQuota:
         try:
             self.dir.mkdir()
             machine.world.background(self)
-            (self.dir / ("cpu.cfs_quota_us" if name else "cpu.max")).write_text("50000")
+            (self.dir / ("cpu.cfs_quota_us" if name else "cpu.max")).write_text(str(int(share * 100_000)))
         except OSError as error:
             pytest.skip(f"needs the right to limit a cgroup's CPU: {error}")
         (self.dir / "cgroup.procs").write_text(str(machine.pid))
@@ -108,6 +109,24 @@ class CpuQuota:
         self.machine.end()
         wait_until(lambda: not (self.dir / "cgroup.procs").read_text(), "the cgroup is empty")
         self.dir.rmdir()
+
+
+@pytest.mark.full
+def test_a_data_node_that_computes_is_not_taken_for_hung(world):
+    master, other, _ = with_defaults(world, "three", "--enable-debug-command", "yes").start().members()
+    epoch = field(other, "replication", "sync_epoch")
+    CpuQuota(master, 0.2)
+    connection = master.connect(master.data_port)
+    connection.command("AUTH", PASSWORD)
+    # DEBUG holds the event loop, as a very large value does.
+    connection.send(encode("DEBUG", "POPULATE", 50_000_000))
+
+    def unheard_ms():
+        return int(pairs(other.at(other.sentinel_port, "SENTINEL", "MASTER", "mymaster"))["last-ping-reply"])
+
+    wait_until(lambda: unheard_ms() > 7000, "the master has been held up for longer than a hung one may", SETTLE, 0.2)
+    assert field(other, "replication", "sync_epoch") == epoch
+    master.kill9()
 
 
 @contextlib.contextmanager
@@ -141,7 +160,7 @@ def test_a_healthy_group_stays_calm_under_load(world, shape, hardship):
             machines = group.members()
         group.machines[2].host.cable.delay = (0.015, 0.015)
     for machine in machines if hardship == "quota" else []:
-        CpuQuota(machine)
+        CpuQuota(machine, 0.5)
     end, errors = time.monotonic() + int(os.environ.get("E2E_LOAD_SECONDS", 30)), []
 
     def repeat(machine, port, pause, words, is_right):

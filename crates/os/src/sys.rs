@@ -275,6 +275,15 @@ pub fn daemonize() -> std::io::Result<()> {
     Ok(())
 }
 
+/// Whether a thread of this process with this name is running or waiting for a core. False where the system does not tell.
+pub fn is_thread_runnable(name: &str) -> bool {
+    if_simulated!(false);
+    let runnable = format!(" ({name}) R ");
+    let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let mut stats = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("stat")).ok());
+    stats.any(|stat| stat.contains(&runnable))
+}
+
 /// Asks the scheduler for short slices for the calling thread, so that it gets a core at once when a
 /// request arrives, also from a thread that computes (a snapshot, a replica that loads on the same
 /// machine). Kernels before 6.12 take no notice.

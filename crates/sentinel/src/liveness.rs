@@ -7,10 +7,12 @@
 //! |---|---|
 //! | is silent too | the [`AutoTimeout`] |
 //! | hears its data node, or cannot be asked | the ordinary timeout |
-//! | waits for its data node too | [`AutoTimeout::held_up_ms`], up to `error-grace` |
+//! | waits for its data node, which is computing | `error-grace` |
+//! | waits for its data node, which is not | [`HUNG_MS`] |
 
 use crate::core::Core;
 use crate::link::{LinkId, Pending};
+use crate::machine::Sentinel;
 use crate::model::Master;
 use membership::AutoTimeout;
 use stdx::MonoMs;
@@ -19,6 +21,12 @@ use stdx::MonoMs;
 const ASK_MS: u64 = 100;
 /// A witness that has not heard its data node for this long is waiting for it. It sends a PING at least every 150 ms.
 const UNHEARD_MS: u64 = 250;
+/// How long a data node may neither answer nor compute. It may be writing a large value to a slow disk.
+const HUNG_MS: u64 = 5000;
+/// The pause between two looks at the data node's threads.
+const SAMPLE_MS: u64 = 200;
+/// The witness's field of SENTINEL MASTER with the time since its data node was last seen computing.
+pub(crate) const WORK_FIELD: &str = "last-node-work";
 
 /// What a sentinel knows of the master's machine.
 #[derive(Debug, Default)]
@@ -28,16 +36,43 @@ pub(crate) struct Liveness {
     answered_at: MonoMs,
     /// When the witness last said that it waits too.
     held_up_at: MonoMs,
+    /// When the master's data node was last seen computing.
+    worked_at: Option<MonoMs>,
+    /// On the witness: when it last looked, what it saw, and whether the next look is due.
+    sampled_at: MonoMs,
+    was_computing: bool,
+    wants_sample: bool,
     /// A silence that has not ended: the data node's link, which outlasts a failover, and the start.
     silence: Option<(LinkId, MonoMs)>,
-    /// The same for a data node that is held up.
-    hold_up: Option<(LinkId, MonoMs)>,
 }
 
 /// What replaces the ordinary timeout.
 pub(crate) enum Verdict {
     MachineIsSilent,
     NodeIsHeldUp,
+}
+
+impl Sentinel {
+    /// Calls `is_computing` if the master is this machine's data node and is late. That says whether one of the node's workers
+    /// is running or waiting for a core.
+    pub fn sample_work(&mut self, now: MonoMs, is_computing: impl Fn() -> bool) {
+        for liveness in self.masters.values_mut().map(|m| &mut m.liveness) {
+            if std::mem::take(&mut liveness.wants_sample) {
+                // An idle worker is rarely seen at work twice in a row.
+                let was_computing = std::mem::replace(&mut liveness.was_computing, is_computing());
+                liveness.sampled_at = now;
+                if was_computing && liveness.was_computing {
+                    liveness.worked_at = Some(now);
+                }
+            }
+        }
+    }
+}
+
+/// The value of [`WORK_FIELD`], if the data node has computed since its last reply.
+pub(crate) fn work_age_ms(c: &Core, m: &Master) -> Option<u64> {
+    let at = m.liveness.worked_at.filter(|at| *at > c.link(m.node.link).last_pong)?;
+    Some(c.now().since(at))
 }
 
 fn is_on(c: &Core, m: &Master) -> bool {
@@ -54,11 +89,13 @@ fn witness(m: &Master) -> Option<&String> {
     m.peers.iter().find(|(_, peer)| peer.addr.is(host, *port)).map(|(key, _)| key)
 }
 
-/// A peer has answered SENTINEL MASTER. `unheard_ms` is the age of the master's last reply to that peer.
-pub(crate) fn answered(c: &Core, m: &mut Master, peer: &str, unheard_ms: Option<u64>) {
+/// A peer has answered SENTINEL MASTER. `age_ms` reads a field of that reply, if the reply is about the same master.
+pub(crate) fn answered(c: &Core, m: &mut Master, peer: &str, age_ms: impl Fn(&str) -> Option<u64>) {
     if witness(m).is_some_and(|key| key == peer) {
         m.liveness.answered_at = c.now();
-        if unheard_ms.is_some_and(|ms| ms >= UNHEARD_MS) {
+        let worked_at = age_ms(WORK_FIELD).map(|ms| MonoMs(c.now().0.saturating_sub(ms)));
+        m.liveness.worked_at = m.liveness.worked_at.max(worked_at);
+        if age_ms("last-ping-reply").is_some_and(|ms| ms >= UNHEARD_MS) {
             m.liveness.held_up_at = c.now();
         }
     }
@@ -75,6 +112,8 @@ pub(crate) fn judge(c: &mut Core, m: &mut Master) -> Option<Verdict> {
     }
     let is_held_up = if m.machines.sentinel_beside(&m.node.addr)?.is_none() {
         // This sentinel is the witness.
+        m.liveness.wants_sample = c.io.due(m.liveness.sampled_at, SAMPLE_MS);
+        c.io.wake_at(c.now() + SAMPLE_MS);
         true
     } else {
         // A Sentinel port that was lost before the data port says nothing about the machine.
@@ -91,11 +130,9 @@ pub(crate) fn judge(c: &mut Core, m: &mut Master) -> Option<Verdict> {
         }
         m.liveness.held_up_at > owed_since && !c.io.due(m.liveness.held_up_at, m.down_after)
     };
-    if is_held_up {
-        m.liveness.hold_up = Some((m.node.link, owed_since));
-    }
-    let limit = m.liveness.timeout.held_up_ms(c.now()).min(m.error_grace);
-    (is_held_up && !c.io.due(owed_since, limit)).then_some(Verdict::NodeIsHeldUp)
+    let idle_since = m.liveness.worked_at.map_or(owed_since, |at| at.max(owed_since));
+    (is_held_up && !c.io.due(idle_since, HUNG_MS) && !c.io.due(owed_since, m.error_grace))
+        .then_some(Verdict::NodeIsHeldUp)
 }
 
 fn ask(c: &mut Core, m: &mut Master, peer: String) {
@@ -108,15 +145,8 @@ fn ask(c: &mut Core, m: &mut Master, peer: String) {
     }
 }
 
-/// Learns from a hold-up or silence that is over. This sentinel's own stalls are not part of it.
+/// Learns from a silence that is over. This sentinel's own stalls are not part of it.
 fn end_silence(c: &Core, m: &mut Master) {
-    if let Some((id, since)) = m.liveness.hold_up
-        && let Some(at) = c.links.get(&id).map(|link| link.last_pong).filter(|at| *at > since)
-    {
-        m.liveness.hold_up = None;
-        let ms = at.since(since.max(c.last_late));
-        m.liveness.timeout.note_hold_up(at, if ms < m.error_grace { ms } else { 0 });
-    }
     let Some((id, since)) = m.liveness.silence else { return };
     let witnessed = Some(m.liveness.answered_at).filter(|_| id == m.node.link);
     let heard = c.links.get(&id).map(|link| link.last_pong).max(witnessed);

@@ -370,8 +370,8 @@ pub(crate) fn answered(c: &mut Core, m: &mut Master, key: &str, reply: &Value) {
     let (Some((host, port)), Some(config_epoch)) = (told, config_epoch) else { return };
     let same_addr = m.node.addr.is(host, port);
     let leads = flags.split(',').any(|f| f == "failover_in_progress" || f == "o_down");
-    let unheard_ms = field("last-ping-reply").and_then(|ms| stdx::parse_u64(ms.as_bytes()));
-    crate::liveness::answered(c, m, key, unheard_ms.filter(|_| same_addr));
+    let age_ms = |name: &str| stdx::parse_u64(field(name).filter(|_| same_addr)?.as_bytes());
+    crate::liveness::answered(c, m, key, age_ms);
     let ours = config_epoch == m.config_epoch && same_addr;
     let named = Named { at: c.now(), config_epoch, same_addr, in_failover: leads && ours };
     let Some(peer) = m.peers.get_mut(key) else { return };

@@ -94,6 +94,8 @@ impl Sentinel {
         }
         fields.extend(m.node.node_id.clone().map(|id| ("node-id", id)));
         fields.extend(crate::sync::fields(&self.c, m));
+        let work_ms = crate::liveness::work_age_ms(&self.c, m);
+        fields.extend(work_ms.map(|ms| (crate::liveness::WORK_FIELD, ms.to_string())));
         fields.extend(self.c.machine_fields.iter().cloned());
         fields.extend(self.c.disk.error.clone().map(|error| ("disk-error", error)));
         self.problem_fields(&mut fields, &m.node);

@@ -192,6 +192,7 @@ impl SharedMachine {
             inner.machine.handle_timeout(now);
             inner.collect();
         }
+        inner.machine.sample_work(now.mono, || os::sys::is_thread_runnable("worker"));
         self.answer_askers(&mut inner, now);
     }
 

@@ -178,7 +178,8 @@ fn build(
     let worker = Worker::new(&node, 0, random_seed());
     let event_loop = EventLoop::new(shared, worker_poll, worker, listeners)
         .map_err(|error| format!("event loop: {error}"))?;
-    runtime::spawn("worker", move || event_loop.run())?;
+    // On a machine, "worker" names the data node's threads alone.
+    runtime::spawn("sentinel-worker", move || event_loop.run())?;
     Instance::current().set_ready();
     Ok(Server { control, machine, endpoint })
 }
