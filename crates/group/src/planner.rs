@@ -30,10 +30,13 @@ impl Member {
 pub fn plan(state: &Layout) -> Vec<Step> {
     let (mut steps, mut staffed) = (Vec::new(), Vec::new());
     let is_accounted_for = state.is_accounted_for();
-    for (rank, shard) in state.shards().into_iter().enumerate() {
+    let shards = state.shards();
+    for (rank, &shard) in shards.iter().enumerate() {
+        // Machines whose views differed may each have opened a shard with this number.
+        let is_twin = shards[..rank].iter().any(|it| it.number() == shard.number());
         let is_empty = is_accounted_for && !state.has_slots(shard);
         let heard = state.members(Some(shard)).filter(|it| it.is_heard());
-        if is_empty && rank >= state.sharding.goal.shards {
+        if is_empty && (is_twin || rank >= state.sharding.goal.shards) {
             steps.extend(heard.map(|it| it.step(Action::Release)));
         } else if state.leads.contains_key(&shard) {
             steps.extend(trim(state, shard));

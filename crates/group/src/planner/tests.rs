@@ -146,6 +146,19 @@ fn three_zones(machines: usize) -> impl Iterator<Item = usize> {
 }
 
 #[test]
+fn of_two_new_shards_with_one_number_only_one_stays() {
+    for seed in 0..SEEDS {
+        let mut model = Model::new(seed, 1, three_zones(6));
+        model.ask_for(2);
+        let spare = model.state.members(None).next().unwrap().step(Action::Open(1));
+        model.take(spare);
+        model.settle();
+        model.assert_at_goal();
+        assert_eq!(Vec::from_iter(model.state.shards().iter().map(|it| it.number())), [1, 2]);
+    }
+}
+
+#[test]
 fn a_founding_puts_each_copy_in_its_own_zone_whenever_that_is_possible() {
     for seed in 0..SEEDS {
         let (mut prng, mut zones) = (Prng::new(seed), Vec::new());
