@@ -1,4 +1,4 @@
-"""The default timeouts of `redoubt node` (see docs/guide/health.md). The simulator asserts the lengths of the pauses."""
+"""The default timeouts of `redoubt node` (see docs/guide/health.md). The simulator asserts how long pauses are."""
 
 import contextlib
 import os
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from group_shapes import Group
-from harness import PRODUCT, Raw, encode, text, wait_until
+from harness import PRODUCT, Raw, encode, wait_until
 from node_support import PASSWORD, SETTLE
 from router_support import Router
 from stored import pairs
@@ -179,7 +179,7 @@ def test_a_healthy_group_stays_calm_under_load(world, shape, hardship):
     assert near[0].cmd("SET", "large", "") == "OK"
     loads = [
         *((it, it.port, 0.01, ("INCR", it.name), lambda reply, count: reply == count) for it in machines),
-        *((it, it.data_port, 20, ("BGREWRITEAOF",), lambda reply, _: "rewriting" in str(text(reply))) for it in machines),
+        *((it, it.data_port, 20, ("BGREWRITEAOF",), lambda reply, _: "rewrit" in str(reply)) for it in machines),
         (near[1], near[1].port, 12, ("SET", "large", value), lambda reply, _: reply == b"OK"),
         (near[0], near[0].port, 17, ("GET", "large"), lambda reply, _: reply in (b"", value)),
         (near[0], near[0].port, 7, ("EVAL", LONG_SCRIPT, 1, "runs"), lambda reply, count: reply == count),

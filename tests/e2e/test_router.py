@@ -156,12 +156,17 @@ def test_limits_name_their_option(world):
     wait_until(lambda: small.cmd("PING"), "the place is free")
 
 
-def test_local_commands_and_logins_count_toward_the_limits(world):
-    _, router = lone(world, "--max-held-bytes", "64mb", "--max-total-bytes", "80mb")
+def test_local_commands_count_toward_the_limits(world):
+    # A read that ends within a command makes the router ask the node. Without a password, the limit would then end.
+    _, router = lone(world, password="secret")
     deaf = router.raw()
     with contextlib.suppress(ConnectionError):
         deaf.send(b"ROUTER\r\n" * MIB)
     router.wait_log("have not logged in")
+
+
+def test_logins_count_toward_the_limits(world):
+    _, router = lone(world, "--max-held-bytes", "64mb", "--max-total-bytes", "80mb")
     connection = router.raw()
     assert connection.command("AUTH", "default", bytes(20 * MIB)) == b"OK"
     connection.send(b"*2\r\n$4\r\nECHO\r\n$90000000\r\n" + bytes(44 * MIB))

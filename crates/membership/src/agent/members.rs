@@ -323,7 +323,8 @@ impl Agent {
         };
         let is_late = |member: &Member| self.members.is_late(member);
         // Each rule has the number of copies that must remain, beside the record's minimum.
-        let rules: [(usize, &dyn Fn(&Member) -> bool); 5] = [
+        type Rule<'a> = (usize, &'a dyn Fn(&Member) -> bool);
+        let rules: [Rule; 5] = [
             (1, &is_late),
             (1, &is_unfit),
             (1, &|member| self.members.is_slow(member) || is_late(member)),

@@ -105,7 +105,7 @@ fn a_data_node_that_is_held_up_has_longer_than_a_silent_machine() {
 fn a_closed_data_port_takes_the_ordinary_timeout() {
     let mut scene = Scene::new(1, Group);
     let (master, since_us) = (scene.hosts[0], scene.world.now_us());
-    for host in scene.hosts[1..].to_vec() {
+    for &host in &scene.hosts[1..] {
         scene.world.sim.filter_port(host, master, 6380);
     }
     scene.world.run_ms(4000);
