@@ -131,6 +131,8 @@ pub struct Formation {
     heard: BTreeMap<Id, (MonoMs, Card)>,
     /// What each held then, which is kept when it falls silent.
     held: BTreeMap<Id, (MonoMs, Holding)>,
+    /// The machines whose places this process has had to give up.
+    given_up: Vec<Id>,
     /// See [`Offer::view`].
     view: Vec<Id>,
     /// The version of the first card that shows the present promise.
@@ -185,6 +187,7 @@ impl Formation {
             contacts: BTreeMap::new(),
             heard: BTreeMap::new(),
             held: BTreeMap::new(),
+            given_up: Vec::new(),
             view: Vec::new(),
             promised_in: 1,
             has_announced: false,

@@ -114,7 +114,8 @@ impl Formation {
     fn pick_absent<'a>(&self, roster: &'a Roster) -> Option<&'a Machine> {
         let absent =
             roster.active().filter(|it| it.id != self.me.id && self.card_of(it.id).is_none());
-        let absent = absent.filter(|machine| machine.zone() == self.me.zone());
+        let absent =
+            absent.filter(|it| it.zone() == self.me.zone() && !self.given_up.contains(&it.id));
         absent.max_by_key(|machine| {
             (machine.address() == self.me.address(), machine.shard().is_some())
         })
@@ -122,6 +123,8 @@ impl Formation {
 
     /// Two machines that join together may take the same place. The one with the higher ID takes another. So does one whose
     /// predecessor was only away.
+    ///
+    /// It never takes the same place twice. A machine that only this one cannot hear would claim its place back without end.
     pub(super) fn settle_shared_place(&mut self) {
         let Some(roster) = self.saved.roster.as_ref().filter(|_| self.me.replaces.is_some()) else {
             return;
@@ -131,6 +134,7 @@ impl Formation {
                 || (it.replaces == self.me.replaces && it.id < self.me.id)
         };
         if roster.active().any(holds_it) {
+            self.given_up.extend(self.me.replaces);
             let absent = self.pick_absent(roster).cloned();
             self.me.replaces = absent.as_ref().map(|machine| machine.id);
             if let Some((roster, absent)) = self.saved.roster.as_mut().zip(absent) {

@@ -12,6 +12,8 @@ struct Net {
     machines: Vec<Formation>,
     /// Answers on their way: the asker, and its input.
     late: Vec<(usize, Input)>,
+    /// These machines do not reach each other.
+    apart: Vec<Address>,
     now: MonoMs,
     prng: Prng,
 }
@@ -19,8 +21,13 @@ struct Net {
 impl Net {
     /// Each list names the peers of one machine.
     fn new(seed: u64, lists: &[&[usize]]) -> Net {
-        let mut net =
-            Net { machines: Vec::new(), late: Vec::new(), now: MonoMs(0), prng: Prng::new(seed) };
+        let mut net = Net {
+            machines: Vec::new(),
+            late: Vec::new(),
+            apart: Vec::new(),
+            now: MonoMs(0),
+            prng: Prng::new(seed),
+        };
         lists.iter().enumerate().for_each(|(index, list)| net.start(index, list, None));
         net
     }
@@ -55,7 +62,8 @@ impl Net {
             contacts[self.prng.below(contacts.len() as u64) as usize].clone(),
             self.machines[index].card(),
         );
-        let is_up = |it: &&mut Formation| it.me.address() == at && it.refusal.is_none();
+        let is_cut = self.apart.contains(&at) && self.apart.contains(&address(index));
+        let is_up = |it: &&mut Formation| it.me.address() == at && it.refusal.is_none() && !is_cut;
         let answer = self.machines.iter_mut().find(is_up).map_or(
             Answer::Failed("refused".into()),
             |callee| {
@@ -169,6 +177,20 @@ fn a_newcomer_ends_up_in_the_place_of_the_machine_that_is_gone() {
         net.start(away, THREE, Some(kept));
         net.run(3000);
         assert!(net.active(0).len() == 3 && !net.active(0).contains(&lost), "{away}");
+    }
+}
+
+#[test]
+fn a_newcomer_leaves_their_places_to_running_machines_that_it_cannot_hear() {
+    for apart in [&[2, 3][..], &[1, 2, 3]] {
+        let mut net = Net::new(2, &[THREE; 3]);
+        net.run(1000);
+        net.apart = apart.iter().copied().map(address).collect();
+        net.start(3, &[0], None);
+        net.run(5000);
+        let roster = net.machines[0].saved.roster.clone();
+        net.run(2000);
+        assert_eq!((net.active(0).len(), &net.machines[0].saved.roster), (4, &roster));
     }
 }
 
