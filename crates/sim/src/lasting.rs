@@ -44,12 +44,21 @@ pub(crate) enum Fault {
 pub(crate) struct Plan {
     pub fault: Fault,
     pub hits_master: bool,
-    pub down_after_ms: u64,
+    down_after_ms: u64,
+    /// The timeout is `auto`, which takes at most `down_after_ms` for a silent machine.
+    is_auto: bool,
 }
 
 impl Plan {
+    /// The value of `--down-after-milliseconds`.
+    pub fn down_after(&self) -> String {
+        if self.is_auto { "auto".into() } else { self.down_after_ms.to_string() }
+    }
+
     /// Consecutive seeds go through every fault, on a master and on a replica.
     pub fn new(seed: u64, bus_port: Option<u16>) -> Plan {
+        let timeouts = [None, None, Some(500), Some(1000), Some(3000), Some(5000)];
+        let down_after_ms = pick(&mut Prng::new(seed ^ 0x1a57), &timeouts);
         use Fault::*;
         let ports = [DATA_PORT, SENTINEL_PORT, NODE_PORT].into_iter().chain(bus_port);
         let mut all = Vec::from_iter(ports.flat_map(|port| [PortIn(port), PortOut(port)]));
@@ -64,7 +73,8 @@ impl Plan {
         Plan {
             fault: all[(seed / 2) as usize % all.len()],
             hits_master: seed.is_multiple_of(2),
-            down_after_ms: pick(&mut Prng::new(seed ^ 0x1a57), &[500, 1000, 3000, 5000]),
+            down_after_ms: down_after_ms.unwrap_or(1000),
+            is_auto: down_after_ms.is_none(),
         }
     }
 

@@ -82,7 +82,7 @@ impl Scene {
              --down-after-milliseconds {} --user {} on >{} ~* &* +@all",
             peers.join(","),
             if is_durable { "always" } else { "everysec" },
-            pick(prng, &[500, 1000, 1000]),
+            pick(prng, &["500", "1000", "auto", "auto"]),
             APP.0,
             APP.1,
         );
@@ -250,7 +250,7 @@ pub fn run_lasting(seed: u64) -> World {
     // The automatic minimum becomes 2 only after a minute.
     let minimum = pick(&mut scene.world.prng, &["auto", "2"]);
     scene.arguments +=
-        &format!(" --down-after-milliseconds {} --sync-min-copies {minimum}", plan.down_after_ms);
+        &format!(" --down-after-milliseconds {} --sync-min-copies {minimum}", plan.down_after());
     let hosts = scene.hosts.clone();
     hosts.iter().for_each(|host| scene.configure(*host));
     scene.add_clients();

@@ -3,6 +3,8 @@
 //! The operator only starts machines, and runs the real `redoubt group`. The clients' history must be linearizable. After
 //! each episode the group must be ok again, with even slots and each shard in three zones.
 
+#[cfg(test)]
+mod blocked;
 mod clients;
 mod episodes;
 mod messages;
@@ -168,10 +170,8 @@ pub fn run_lasting(seed: u64) -> World {
     let (mut scene, plan) =
         (Scene::new(seed, shards, shards * COPIES), Plan::new(seed, Some(16380)));
     // The automatic minimum becomes 2 only after a minute. Before that, a master that no replica reaches may go on alone.
-    scene.arguments += &format!(
-        " --down-after-milliseconds {} --sync-min-copies 2 --spread 0",
-        plan.down_after_ms
-    );
+    scene.arguments +=
+        &format!(" --down-after-milliseconds {} --sync-min-copies 2 --spread 0", plan.down_after());
     for (host, zone) in std::mem::take(&mut scene.hosts) {
         scene.configure(host, zone);
         scene.world.start(host);
