@@ -146,6 +146,12 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
     node.replaced_since = node.replaced_since.or(Some(now)).filter(|_| facts.is_replaced);
     node.info_text = text.to_vec();
     let before = std::mem::replace(&mut node.facts, facts.clone());
+    if facts.is_sync
+        && (before.role, &before.master_host, before.master_port)
+            != (facts.role, &facts.master_host, facts.master_port)
+    {
+        node.sync.note_move();
+    }
     node.info_at = Some(now);
     node.live_info = true;
     let rebooted = note_run_id(node, &facts, reboot_period, now);

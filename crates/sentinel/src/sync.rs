@@ -41,11 +41,21 @@ pub(crate) struct Contact {
     told: Option<(ConnId, Poll, MonoMs)>,
     /// It has said that its report has changed.
     pub has_rung: bool,
+    /// Its INFO has shown another role or master since its last report. The next report may bring the record that explains it.
+    has_moved: bool,
     /// It has tried to replicate from a node of the group.
     has_called: bool,
     /// It has replicated from a master without a record, so it has none either.
     is_new: bool,
     order: Option<Order>,
+}
+
+impl Contact {
+    /// Its INFO shows another role or master than before.
+    pub fn note_move(&mut self) {
+        self.has_moved = self.report.is_some();
+        self.has_rung |= self.has_moved;
+    }
 }
 
 /// What has been made of a group's record.
@@ -172,7 +182,7 @@ pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Valu
     let Some(node) = which.node_mut(m) else { return };
     let before = node.sync.report.take().map(|(_, report)| report).unwrap_or_default();
     let report = reply.as_bytes().and_then(|text| membership::decode::<Report>(text).ok());
-    node.sync.foreign = None;
+    (node.sync.foreign, node.sync.has_moved) = (None, false);
     let Some((conn, report)) = c.link(node.link).cmd.conn().zip(report) else { return };
     let may_belong = identity::is_checked(c, node)
         || node.sync.has_called
@@ -479,6 +489,7 @@ pub(crate) fn repoint(c: &mut Core, m: &mut Master) {
         });
         let is_ready = node.info_at.is_some()
             && !node.is_loading
+            && !node.sync.has_moved
             && node.sync.foreign.is_none()
             && node.runid != m.node.runid;
         let follows = node.role == Role::Replica
