@@ -142,6 +142,8 @@ pub enum ClientOrder {
     ReleaseWaiters,
     /// End the commands that are blocked on keys. No stripe is held.
     EndWaits,
+    /// Give the blocked pops of silent routers back to them. No stripe is held.
+    RecallSilentPops,
     /// Notify them that a switchover has begun.
     NotifyBegun,
     /// Notify them that it was aborted.

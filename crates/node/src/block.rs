@@ -100,6 +100,8 @@ type DbKey = (usize, Box<[u8]>);
 
 /// With more waiters for a key than this, taking all stripes is cheaper than asking each of them for its own.
 const ASKED_MAX: usize = 64;
+/// Longer than the 100 ms between the heartbeats of a router with blocked pops, and shorter than a replica's lapse.
+const ROUTER_SILENT_MS: u64 = 130;
 
 /// All waiting connections.
 #[derive(Default)]
@@ -341,14 +343,31 @@ impl Node {
         self.end_wait_by(blocked, how, |block| self.stop_waiting(blocked, block))
     }
 
-    /// Ends a wait for elements with `error`, unless it is just being served. False if the connection has no such wait.
-    pub fn recall_wait(&self, session: &crate::Session, error: &str) -> bool {
+    /// Gives a wait for elements back to its router, unless it is just being served. False if the connection has no such wait.
+    pub fn recall_wait(&self, session: &crate::Session) -> bool {
         let Some(BlockedOn::Keys(blocked)) = session.blocked_on() else { return false };
+        self.recall(blocked);
+        true
+    }
+
+    /// Recalls the blocked pops of the routers that have missed their last heartbeat.
+    pub(crate) fn recall_silent_pops(&self) {
+        let now = self.now().mono().0;
+        for blocked in self.blocking.all().iter().filter(|it| it.is_pop()) {
+            let heard_at = (self.clients.get(blocked.client))
+                .and_then(|it| Some(it.router_heard_at.as_ref()?.load(Ordering::Relaxed)));
+            if heard_at.is_some_and(|at| at + ROUTER_SILENT_MS <= now) {
+                self.recall(blocked);
+            }
+        }
+    }
+
+    fn recall(&self, blocked: &Blocked) {
         if self.end_wait(blocked, EndWait::Gone) {
             // Only the router sees it, so it counts as no error.
-            self.answer(blocked, format!("-{error}\r\n").into_bytes(), Position::START, false);
+            let reply = format!("-{}\r\n", stdx::RECALLED).into_bytes();
+            self.answer(blocked, reply, Position::START, false);
         }
-        true
     }
 
     /// The connection is gone. Its wait ends also if somebody has the claim just now, who may give it back.

@@ -80,6 +80,8 @@ pub struct ClientInfo {
     pub is_vouched_for: bool,
     /// The ID by which its router has introduced itself, or else [`crate::replay::UNNAMED`].
     pub router_id: u64,
+    /// When its router's trunk last had input, monotonic milliseconds.
+    pub router_heard_at: Option<Arc<AtomicU64>>,
     /// Our own address.
     pub laddr: String,
     /// File descriptor, for people only.
@@ -192,6 +194,7 @@ impl ClientInfo {
             via: None,
             is_vouched_for: false,
             router_id: crate::replay::UNNAMED,
+            router_heard_at: None,
             public_id: AtomicU64::new(id),
             laddr,
             fd,

@@ -124,6 +124,7 @@ impl DataPlane for Node {
             ClientOrder::Resume => self.tell_workers(|| Message::Resume),
             ClientOrder::ReleaseWaiters => self.release_waiters(),
             ClientOrder::EndWaits => self.end_all_waits(),
+            ClientOrder::RecallSilentPops => self.recall_silent_pops(),
             ClientOrder::NotifyBegun => self.tell_failing_over(),
             ClientOrder::NotifyAborted => self.tell_failed_over(),
             ClientOrder::NotifyMoved => self.tell_moving(),

@@ -55,7 +55,7 @@ pub fn refusal(kind: Kind, reply: &[u8]) -> Option<Refusal<'_>> {
         _ if is_opaque && !BEFORE_A_SCRIPT.contains(&text) => None,
         "TRYAGAIN" => Some(Refusal::Migrating),
         "NOTMASTER" | "READONLY" | "MASTERDOWN" => Some(Refusal::NotMaster),
-        "UNBLOCKED" if text == runtime::channel::RECALLED => Some(Refusal::Unavailable),
+        "UNBLOCKED" if text == stdx::RECALLED => Some(Refusal::Unavailable),
         "UNBLOCKED" if rest.starts_with("force unblock") => Some(Refusal::NotMaster),
         "ERR" if kind == Kind::Wait && rest.contains("with replica instances") => {
             Some(Refusal::NotMaster)

@@ -33,3 +33,6 @@ pub use slot::{
 pub use text::{password_hash, printable, show_spread};
 pub use time::{MonoMs, UnixMs};
 pub use views::{CANONICAL_VIEW, ViewAddrs, is_view_name, parse_host_port, show_host_port};
+
+/// The error with which a node ends a blocked pop whose router is silent, or has recalled it.
+pub const RECALLED: &str = "UNBLOCKED The router no longer waits. The command was not executed.";

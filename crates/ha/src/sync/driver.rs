@@ -339,9 +339,13 @@ impl SyncDriver {
         }
         let opens_in =
             service.filter(|_| !gate.is_serving()).and_then(|_| self.prepare_to_serve(ha));
-        let is_serving = service.is_some()
-            && opens_in.is_none()
-            && gate.serve(self.demotions, self.agent.awaited(), &ha.log);
+        let awaited = self.agent.awaited();
+        if service.is_some() && gate.awaits_others_than(&awaited) {
+            // Routers may have fallen silent with that member. Their pops would take the jobs that writers now go on to push.
+            ha.plane.order_clients(ClientOrder::RecallSilentPops);
+        }
+        let is_serving =
+            service.is_some() && opens_in.is_none() && gate.serve(self.demotions, awaited, &ha.log);
         let access = match service {
             Some(_) if !is_serving => Access::Hold,
             Some(Service::Full) => Access::Serve,

@@ -354,6 +354,11 @@ impl InSync {
         true
     }
 
+    /// Whether replies wait for a replica that is not one of these.
+    pub fn awaits_others_than(&self, members: &BTreeSet<u64>) -> bool {
+        self.lock().awaited.as_ref().is_some_and(|awaited| !awaited.is_subset(members))
+    }
+
     /// Whether this node serves.
     pub fn is_serving(&self) -> bool {
         self.lock().awaited.is_some()

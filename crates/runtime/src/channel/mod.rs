@@ -43,8 +43,8 @@ pub const LARGE_BYTES: usize = 32 << 10;
 /// Capacity that an empty inbox keeps.
 const IDLE_BYTES: usize = 2 << 10;
 
-/// The error with which a node ends a blocked pop whose router is silent, or has recalled it.
-pub const RECALLED: &str = "UNBLOCKED The router no longer waits. The command was not executed.";
+/// While a trunk has blocked pops, its router is asked for a sign of life unless it gave one this recently.
+const PROBE_MS: u64 = 10;
 
 /// The data node in a router's own process.
 pub trait LocalNode: Send + Sync {
@@ -393,8 +393,9 @@ impl Channel {
     /// Whether the peer has missed a heartbeat. Only these calls send heartbeats, so make several in each `timeout_ms`.
     pub fn is_peer_silent(&self, now: MonoMs, timeout_ms: u64) -> bool {
         let Peer::Remote(trunk, _) = &self.peer else { return false };
-        trunk.probe(now, timeout_ms / 4, &self.selector);
-        trunk.unanswered_since().is_some_and(|since| now.since(since) >= timeout_ms / 2)
+        trunk.probe(now, PROBE_MS, &self.selector);
+        now.since(trunk.heard_at()) >= timeout_ms - timeout_ms / 4
+            && trunk.unanswered_since().is_some_and(|since| now.since(since) >= timeout_ms / 2)
     }
 }
 

@@ -183,6 +183,10 @@ impl Core {
         }
     }
 
+    pub fn heard_at(&self) -> MonoMs {
+        lock(&self.heartbeat).heard_at
+    }
+
     pub fn unanswered_since(&self) -> Option<MonoMs> {
         lock(&self.heartbeat).asked_at
     }
@@ -379,7 +383,7 @@ impl Trunk {
 
     /// When the peer last sent something.
     pub fn heard_at(&self) -> MonoMs {
-        lock(&self.core.heartbeat).heard_at
+        self.core.heard_at()
     }
 
     /// Asks for a sign of life if there has been none for `quiet_ms`.

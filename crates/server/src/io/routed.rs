@@ -7,6 +7,7 @@ use runtime::channel::{Channel, LocalNode, Pool};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Below the ports that Linux gives to outgoing connections.
@@ -39,6 +40,8 @@ pub struct Routed {
     pub router_id: u64,
     /// How long its router may be silent before it gets no more elements.
     pub heartbeat: Heartbeat,
+    /// When its trunk last had input, if it has one.
+    pub heard_at: Option<Arc<AtomicU64>>,
     /// Reserves `addr`, if that is not the client's own.
     pub alias: Option<Alias>,
 }
@@ -115,6 +118,7 @@ impl LocalNode for Shared {
                 is_believed: true,
                 router_id: self.node.router_id(),
                 heartbeat: Heartbeat { timeout_ms: u64::MAX, is_default: false },
+                heard_at: None,
                 alias: None,
             };
             let new = NewConn::routed(channel, router, addr::show(node), routed);

@@ -239,3 +239,53 @@ fn another_server_counts_only_if_it_asks_for_sync_mode() {
         assert!(mode == "sync" || scene.world.link_up(server), "{}", scene.world.log_text());
     }
 }
+
+#[test]
+fn writes_resume_only_once_the_silent_machines_pops_take_no_jobs() {
+    for (seed, shape) in crate::tests::seeds(4).zip([Group, Shard].into_iter().cycle()) {
+        let mut scene = Scene::new(seed, shape);
+        let (workers, jobs) = (scene.world.add(Program::Client, ""), Rc::new(RefCell::new(vec![])));
+        for at in [1, 1, 2, 0] {
+            let addr = SocketAddr::new(scene.world.sim.ip(scene.hosts[at]), NODE_PORT);
+            let jobs = Rc::clone(&jobs);
+            scene.world.sim.spawn(workers, "worker", move || {
+                let mut connection = Connection::open(addr, RECOVERY_MS).unwrap();
+                connection.call(&["AUTH", PASSWORD]).unwrap();
+                connection.call(&["BLPOP", "jobs", "0"]).unwrap();
+                jobs.borrow_mut().push(at);
+            });
+            scene.world.run_ms(100);
+        }
+        scene.hit(CutOff, scene.hosts[1]);
+        scene.call(scene.hosts[0], &["SET", "waits for the lapse", "1"]);
+        scene.call(scene.hosts[0], &["RPUSH", "jobs", "first"]);
+        scene.world.run_ms(100);
+        // The other router's client has kept its place in the line.
+        assert_eq!(*jobs.borrow(), [2], "{}seed {seed}", scene.world.log_text());
+        scene.world.assert_clean();
+    }
+}
+
+#[test]
+fn a_machine_that_returns_points_nobody_at_its_replaced_master() {
+    for (seed, event) in crate::tests::seeds(2).zip([Stopped, CutOff].into_iter().cycle()) {
+        let mut scene = Scene::new(seed, Group);
+        for ms in [1500, 2000, 2500, 4000] {
+            let (master, since_us) = (scene.hosts[0], scene.world.now_us());
+            scene.hit(event, master);
+            scene.world.run_ms(ms);
+            // A sentinel polls only once its vote is saved.
+            scene.world.stall_disk(master, 50);
+            scene.world.heal_all();
+            scene.world.resume(master);
+            scene.world.run_ms(500);
+            scene.settle();
+            let former = format!("@ mymaster {} 6380", scene.world.sim.ip(master));
+            let mut orders = ["+convert-to-slave", "+slave-reconf-sent"]
+                .into_iter()
+                .flat_map(|event| scene.world.lines(Some(master), event));
+            let stale = orders.find(|it| it.at_us > since_us && it.text.ends_with(&former));
+            assert!(stale.is_none(), "{}{stale:?}", scene.world.log_text());
+        }
+    }
+}

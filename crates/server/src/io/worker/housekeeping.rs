@@ -4,7 +4,6 @@
 
 use super::{EventLoop, HOUSEKEEPING_MS, secure};
 use crate::io::conn::Conn;
-use runtime::channel::RECALLED;
 use std::sync::atomic::Ordering;
 
 /// Time in which the most bytes that waited to be sent are remembered, ms.
@@ -109,7 +108,7 @@ impl EventLoop {
                 close.push(at);
             }
             if conn.is_wait_abandoned(&self.shared.node, now.mono()) {
-                self.shared.node.recall_wait(&conn.session, RECALLED);
+                self.shared.node.recall_wait(&conn.session);
             }
             resume |= conn.session.is_held();
         }

@@ -13,7 +13,6 @@ use node::connection::{BlockedOn, ParkReason};
 use node::{Mode, Next, Node, Prepared, Session, Stray, Worker};
 use replication::{ConnId, MasterInput};
 use resp::{Args, Batch, Decoder, Limits, ProtocolError, Reply};
-use runtime::channel::RECALLED;
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 
@@ -264,7 +263,7 @@ impl EventLoop {
         // Unlike a socket, a channel tells whether its peer still reads.
         let is_read = conn.stream.channel().is_some_and(|channel| !channel.is_closed());
         if conn.session.blocked_on().map_or(conn.output.has_gated_replies(), is_brief)
-            || (is_read && self.shared.node.recall_wait(&conn.session, RECALLED))
+            || (is_read && self.shared.node.recall_wait(&conn.session))
         {
             (conn.more_to_read, conn.was_ended) = (true, true);
         } else if is_read && !conn.is_stopped() && conn.feed.is_none() && conn.pending_output() > 0

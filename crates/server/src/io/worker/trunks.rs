@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::num::NonZero;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -36,6 +37,8 @@ struct Inbound {
     router: Arc<ClientInfo>,
     peer: SocketAddr,
     heartbeat: Heartbeat,
+    /// [`Trunk::heard_at`], for other threads.
+    heard_at: Arc<AtomicU64>,
     router_id: u64,
     /// It is checked for each new channel, so a change of users applies at once.
     login: (Vec<u8>, Vec<u8>),
@@ -167,6 +170,7 @@ impl EventLoop {
             router,
             peer,
             heartbeat: Heartbeat { timeout_ms: timeout_ms.into(), is_default: false },
+            heard_at: Arc::default(),
             router_id: node::replay::UNNAMED,
             login: (b"default".into(), Vec::new()),
             is_read_closed: false,
@@ -215,6 +219,7 @@ impl EventLoop {
         }
         let (mut arrivals, is_read_closed) = (Vec::new(), inbound.is_read_closed);
         let result = inbound.trunk.receive(self.worker.now.mono(), scratch, &mut arrivals);
+        inbound.heard_at.store(inbound.trunk.heard_at().0, Relaxed);
         for arrival in arrivals {
             match arrival {
                 Arrival::Channel(channel, client) => self.open_channel(at, channel, client),
@@ -244,10 +249,12 @@ impl EventLoop {
     }
 
     fn open_channel(&mut self, at: usize, channel: Channel, client: String) {
-        let Inbound { ref router, peer, heartbeat, router_id, ref login, .. } =
+        let Inbound { ref router, peer, heartbeat, ref heard_at, router_id, ref login, .. } =
             self.trunks.inbound[at];
         let is_believed = self.shared.node.believes_router(router, &login.0, &login.1);
-        let mut routed = Routed { addr: client, is_believed, router_id, heartbeat, alias: None };
+        let heard_at = Some(Arc::clone(heard_at));
+        let mut routed =
+            Routed { addr: client, is_believed, router_id, heartbeat, heard_at, alias: None };
         if !is_believed {
             routed.alias = self.shared.handover.aliases.take(peer.ip());
             routed.addr = addr::show(routed.alias.as_ref().map_or(peer, |alias| alias.1));
