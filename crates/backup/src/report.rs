@@ -25,10 +25,10 @@ pub(crate) use say;
 /// One line about an index of [`Index::each_series`].
 pub fn show_series(series: &Index) -> String {
     let (spans, head) = (series.spans(), format!("{}, {}", series.number(), series.source));
-    let Some((first, last)) = spans.first().zip(spans.last()) else {
+    let Some((first, newest)) = spans.first().zip(series.newest()) else {
         return format!("{head}: no point yet");
     };
-    format!("{head}: {} to {}", show(first.from), show(last.to))
+    format!("{head}: {} to {}", show(first.from), show(newest))
 }
 
 pub fn list(archive: &Archive) -> Result<()> {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::index::{Id, Name};
 
 /// A step back of the master's clock that is smaller than this goes unnoticed.
-const SETBACK_MS: i64 = 1000;
+pub(super) const SETBACK_MS: i64 = 1000;
 /// Entries that are kept of each list that could otherwise grow with every write.
 const NOTES_MAX: usize = 1000;
 const SAMPLES_MAX: usize = 64;
@@ -167,7 +167,10 @@ pub struct Chain {
     pub inexact: Vec<(i64, i64)>,
     /// After each offset the clock was set back to that time.
     pub setbacks: Vec<(u64, i64)>,
-    /// Empty outside a cluster.
+    /// At each offset, a clock that had been set back was set forward from one time to another.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leaps: Vec<(u64, i64, i64)>,
+    /// In the order in which they were made. Empty outside a cluster.
     pub claims: Vec<Claim>,
     /// How long writers have run since one last followed it, by their monotonic clocks.
     #[serde(default)]
@@ -187,12 +190,13 @@ impl Chain {
             && self.position.offset.max(self.next_segment) < NUMBER_MAX as u64
             && is_time(self.until)
             && times.all(is_time)
+            && self.setbacks.iter().all(|setback| is_time(setback.1))
             && self.cuts.iter().all(|cut| is_time(cut.time))
     }
 
     /// The first moment that it can rebuild.
     pub fn start(&self) -> i64 {
-        self.snapshots.iter().map(|snapshot| snapshot.time).min().unwrap_or(NUMBER_MAX)
+        self.snapshots.iter().map(|snapshot| self.time_of(snapshot)).min().unwrap_or(NUMBER_MAX)
     }
 
     /// The last one. In a cluster it must also be known which slots it had.
@@ -243,7 +247,8 @@ impl Chain {
             is_intact |= !is_lost(Name::Snapshot(snapshot.id));
             is_intact &= !log.any(|number| is_lost(self.segment(number)));
             if !is_intact {
-                spans.push((snapshot.time, next.map_or(self.end(), |next| next.time - 1)));
+                let end = next.map_or(self.end(), |next| self.time_of(next) - 1);
+                spans.push((self.time_of(snapshot), end));
             }
         }
         spans
@@ -264,6 +269,7 @@ impl Chain {
         self.snapshots.retain(|snapshot| snapshot.offset <= offset);
         self.flushes.retain(|flush| flush.offset <= offset);
         self.setbacks.iter_mut().for_each(|setback| setback.0 = setback.0.min(offset));
+        self.leaps.iter_mut().for_each(|leap| leap.0 = leap.0.min(offset));
     }
 
     /// A replica was promoted at `offset`. The old master may have gone on answering, so what it said from that offset on
@@ -299,9 +305,13 @@ impl Chain {
         self.until = self.until.max(time);
     }
 
-    /// The offset up to which records count as written by `time`, whatever they say.
-    pub fn offset_before_setback(&self, time: i64) -> u64 {
-        self.setbacks.iter().rfind(|(_, to)| *to <= time).map_or(0, |(offset, _)| *offset)
+    /// The master's clock has skipped the times between these two.
+    pub fn note_leap(&mut self, from: i64, to: i64) {
+        // Without a setback, no earlier record can have such a time.
+        if !self.setbacks.is_empty() && to - from > SETBACK_MS && self.leaps.len() < NOTES_MAX {
+            self.leaps.push((self.position.offset, from, to));
+            self.note_inexact(from, to);
+        }
     }
 
     pub fn note_inexact(&mut self, from: i64, to: i64) {
@@ -321,7 +331,7 @@ impl Chain {
     }
 
     pub fn note_slots(&mut self, time: i64, slots: &Slots) {
-        match self.claims.last_mut() {
+        match self.claims.last_mut().filter(|last| time >= last.until - SETBACK_MS) {
             Some(last) if last.slots == *slots => last.until = last.until.max(time),
             last => {
                 let time = last.map_or(time, |last| time.max(last.until + 1));
@@ -332,9 +342,17 @@ impl Chain {
 
     /// What the master said last before `time` and first after it.
     pub fn slots_around(&self, time: i64) -> Option<[&Slots; 2]> {
-        let at = self.claims.partition_point(|claim| claim.until < time);
-        let after = self.claims.get(at)?;
-        let before = if after.from <= time { after } else { &self.claims[at.saturating_sub(1)] };
+        let passes = || self.claims.chunk_by(|earlier, later| earlier.until < later.from);
+        let mut reaching = passes().filter(|it| it.last().is_some_and(|it| it.until >= time));
+        let has_begun = |claims: &&[Claim]| claims[0].from <= time;
+        let claims = match self.skips(time, &(0..=u64::MAX)) {
+            true => reaching.clone().find(has_begun),
+            false => reaching.clone().rfind(has_begun),
+        };
+        let claims = claims.or_else(|| reaching.next())?;
+        let at = claims.partition_point(|claim| claim.until < time);
+        let after = claims.get(at)?;
+        let before = if after.from <= time { after } else { &claims[at.saturating_sub(1)] };
         Some([&before.slots, &after.slots])
     }
 
@@ -348,10 +366,12 @@ impl Chain {
         self.snapshots.drain(..base);
         let (start, first, offset) = (self.start(), self.first_segment(), self.snapshots[0].offset);
         self.terms.drain(..self.terms.iter().rposition(|term| term.0 <= first).unwrap_or(0));
-        self.claims.drain(..self.claims.iter().rposition(|claim| claim.from <= start).unwrap_or(0));
+        let is_outdated = |pair: &&[Claim]| pair[0].until.max(pair[1].from) <= start;
+        self.claims.drain(..self.claims.windows(2).take_while(is_outdated).count());
         self.cuts.retain(|cut| cut.segment > first);
         self.flushes.retain(|flush| flush.offset > offset);
         self.setbacks.retain(|setback| setback.0 >= offset);
+        self.leaps.retain(|leap| leap.0 >= offset);
         self.inexact.retain(|span| span.1 >= start);
     }
 }

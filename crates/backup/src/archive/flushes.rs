@@ -128,7 +128,20 @@ impl Index {
             time: shares[0].flush.time,
             shards: shares.iter().rev().map(|share| (share.chain, share.flush)).collect(),
         }));
-        events.sort_by_key(|event| Reverse((event.shards[0].1.time, event.shards[0].1.offset)));
+        events.sort_by_cached_key(|event| {
+            let (chain, last) = event.shards[0];
+            let times = event.shards.iter().filter_map(|(id, flush)| self.ordered_time(*id, flush));
+            // Offsets of different shards say nothing about each other.
+            let within = if self.source.is_cluster { (last.time, None) } else { (0, Some(chain)) };
+            Reverse((times.max(), within, last.offset))
+        });
         events
+    }
+
+    /// A flush's time, lowered so that no later write of its shard has a lower one.
+    fn ordered_time(&self, id: Id, flush: &Flush) -> Option<i64> {
+        let chain = self.chain(id)?;
+        let starts = self.backdated_successors(chain).map(Chain::start);
+        Some(starts.fold(chain.ordered_time(flush.offset, flush.time.max(chain.start())), i64::min))
     }
 }

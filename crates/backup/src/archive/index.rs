@@ -178,12 +178,18 @@ impl Index {
     /// deletes nothing. The newest point and the chains `in_use` stay. Returns whether objects became unnecessary.
     pub fn expire(&mut self, now: i64, keep_ms: u64, in_use: &BTreeSet<Id>) -> bool {
         let Some(newest) = self.newest() else { return false };
+        // Points after a setback follow the held one, whatever their times.
+        self.held = self.held.map(|held| held.min(newest));
+        let is_spent = |it: &&Chain| self.held.is_none() && self.is_overdated(it);
+        let overdated = Vec::from_iter(self.chains.iter().filter(is_spent).map(|it| it.id));
         let cutoff =
             now.saturating_sub_unsigned(keep_ms).min(newest).min(self.held.unwrap_or(newest));
         let count = |index: &Index| index.chains.iter().map(|c| c.snapshots.len()).sum::<usize>();
         let before = count(self);
         self.chains.retain(|chain| {
-            chain.end() >= cutoff || chain.idle_ms < keep_ms || in_use.contains(&chain.id)
+            (chain.end() >= cutoff && !overdated.contains(&chain.id))
+                || chain.idle_ms < keep_ms
+                || in_use.contains(&chain.id)
         });
         self.chains.iter_mut().for_each(|chain| chain.retain_since(cutoff, keep_ms));
         count(self) < before

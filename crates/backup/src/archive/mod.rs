@@ -5,6 +5,7 @@ mod cipher;
 mod flushes;
 mod index;
 pub mod object;
+mod order;
 mod record;
 mod series;
 #[cfg(test)]

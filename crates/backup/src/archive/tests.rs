@@ -54,8 +54,14 @@ fn gaps_and_inexact_spans() {
 
 #[test]
 fn of_two_masters_at_one_time_the_survivor_counts() {
-    let index = index(vec![chain(0, 100, 400), chain(1, 200, 250)]);
-    assert_eq!(holders(&index, 220, 0), [0]);
+    let mut aged = index(vec![chain(0, 100, 400), chain(1, 200, 250)]);
+    let mut named = aged.clone();
+    aged.age(150, &[Id(1, 0)].into());
+    named.chains[0].position.replid = "survivor".into();
+    named.source.names.insert("survivor".into());
+    for index in [aged, named] {
+        assert_eq!((holders(&index, 220, 0), index.newest()), (vec![0], Some(400)));
+    }
 }
 
 #[test]
@@ -256,4 +262,80 @@ fn each_group_keeps_its_series() {
     let all = Index::parse(&serde_json::to_vec(&index).unwrap()).unwrap().each_series();
     let ends: Vec<_> = all.iter().map(|one| (one.number(), one.newest())).collect();
     assert_eq!(ends, [(1, Some(200)), (2, Some(9999))]);
+}
+
+const HOUR: i64 = 3_600_000;
+
+fn flush(time: i64, offset: u64) -> Flush {
+    Flush { time, offset, is_all: true, db: None, routed: None }
+}
+
+/// The serial number and time of each part of the newest point.
+fn newest(index: &Index) -> BTreeSet<(u64, i64)> {
+    index.newest_point().unwrap().parts.iter().map(|it| (it.chain.id.1, it.time)).collect()
+}
+
+#[test]
+fn a_chain_after_a_corrected_clock_is_the_newer_one() {
+    let whole = |serial, from, to| shard(serial, &[(from, (0, 99), None), (to, (0, 99), None)]);
+    for make in [chain, whole] {
+        let mut index = index(vec![make(0, 100, 2 * HOUR), make(1, 5000, 9000)]);
+        let in_use = [Id(1, 1)].into();
+        index.age(4000, &in_use);
+        index.chains[0].note_flush(flush(HOUR, 70));
+        index.chains[1].note_flush(flush(6000, 10));
+        assert_eq!(newest(&index), [(1, 9000)].into());
+        assert_eq!(Vec::from_iter(index.flushes().iter().map(|it| it.time)), [6000, HOUR]);
+        assert_eq!([4000, 6000, HOUR].map(|time| holders(&index, time, 0)[0]), [0, 1, 0]);
+        assert_eq!([4000, 6000].map(|time| index.point(time).unwrap().is_repeated), [false, true]);
+
+        let mut held = Index { held: Some(2 * HOUR), ..index.clone() };
+        assert!(!held.expire(9000, 4000, &in_use) && !index.expire(9000, 4001, &in_use));
+        index.age(HOUR as u64, &BTreeSet::new());
+        assert!(index.expire(HOUR, 4000, &BTreeSet::new()));
+        assert_eq!(spans(&index), [(5000, 9000, true)]);
+    }
+}
+
+#[test]
+fn a_chain_that_began_under_a_wrong_clock_goes_on_after_the_correction() {
+    let mut chain = shard(0, &[(HOUR, (0, 49), None), (HOUR + 500, (0, 99), None)]);
+    let slots = chain.claims[1].slots.clone();
+    chain.note_flush(flush(HOUR + 500, 20));
+    chain.position.offset = 50;
+    for time in [1000, 2000] {
+        chain.note_slots(time, &slots);
+        chain.reach(time);
+    }
+    chain.note_flush(flush(1500, 60));
+    let index = index(vec![chain]);
+    assert_eq!((newest(&index), holders(&index, 1500, 99)), ([(0, 2000)].into(), vec![0]));
+    assert_eq!(index.newest_point().unwrap().parts[0].bases().count(), 1);
+    let ends = |event| index.point_before(event).unwrap().parts[0].before_offset;
+    assert_eq!(Vec::from_iter(index.flushes().iter().map(ends)), [Some(60), Some(20)]);
+}
+
+#[test]
+fn a_time_that_a_corrected_clock_skips_keeps_its_first_occurrence() {
+    let mut chain = chain(0, HOUR, 3 * HOUR);
+    chain.position.offset = 50;
+    chain.reach(1000);
+    chain.snapshots.push(Snapshot { offset: 60, time: 1500, ..Snapshot::default() });
+    chain.position.offset = 70;
+    chain.note_leap(2000, 3 * HOUR + 1000);
+    chain.reach(4 * HOUR);
+    let index = index(vec![chain]);
+    let base = |time| index.point(time).unwrap().parts[0].bases().next().unwrap().offset;
+    assert_eq!([1600, 2 * HOUR, 4 * HOUR].map(base), [60, 0, 60]);
+    let record = Record { time: 1200, offset: 55, db: None, commands: b"" };
+    assert!(index.point(2 * HOUR).unwrap().parts[0].is_beyond()(&record));
+}
+
+#[test]
+fn the_newest_point_has_the_last_write_of_a_shard_whose_clock_is_ahead() {
+    let low = shard(0, &[(100, (0, 49), None), (900, (0, 49), None)]);
+    for (from, to, end) in [(100, 1000, 900), (100, HOUR, HOUR), (HOUR, 2 * HOUR, 2 * HOUR)] {
+        let high = shard(1, &[(from, (50, 99), None), (to, (50, 99), None)]);
+        assert_eq!(newest(&index(vec![low.clone(), high])), [(0, 900), (1, end)].into());
+    }
 }

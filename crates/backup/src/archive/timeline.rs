@@ -8,11 +8,14 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::chain::{Chain, Ranges, Slots};
+use super::Record;
+use super::chain::{Chain, Ranges, Slots, Snapshot};
 use super::flushes::FlushEvent;
 use super::index::Index;
 
 const SLOTS: u16 = keyspace::SLOTS;
+/// Shards that are followed together end within this time, unless their clocks differ or one of them lags.
+const TOGETHER_MS: i64 = 5000;
 
 /// How to rebuild one moment.
 pub struct Point<'a> {
@@ -21,13 +24,52 @@ pub struct Point<'a> {
     /// From each slot on, the parts whose keys count. Of two that have a key, the first wins.
     pub holders: Vec<(u16, Vec<usize>)>,
     pub is_exact: bool,
+    /// A clock has shown its time before.
+    pub is_repeated: bool,
 }
 
 /// One chain's share of a [`Point`].
+#[derive(Clone, Copy)]
 pub struct Part<'a> {
     pub chain: &'a Chain,
-    /// Replay ends before the record with this offset, instead of at the point's time.
+    /// By the clock of the chain's master.
+    pub time: i64,
+    /// Replay ends before the record with this offset, instead of at the time.
     pub before_offset: Option<u64>,
+}
+
+impl<'a> Part<'a> {
+    fn at(chain: &'a Chain, time: i64) -> Part<'a> {
+        Part { chain, time, before_offset: None }
+    }
+
+    /// Says whether something with an offset and a time precedes the point.
+    fn includes(&self) -> impl Fn(u64, i64) -> bool + use<> {
+        let (pass, Part { time: until, before_offset, .. }) = (self.chain.pass(self.time), *self);
+        let has_setback = !self.chain.setbacks.is_empty();
+        move |offset, time| match before_offset {
+            Some(end) => offset < end,
+            None => {
+                (has_setback && offset <= *pass.start()) || (offset <= *pass.end() && time <= until)
+            }
+        }
+    }
+
+    /// The snapshots from which a replay can begin, the best first.
+    pub fn bases(&self) -> impl Iterator<Item = &'a Snapshot> + use<'a> {
+        let includes = self.includes();
+        self.chain.snapshots.iter().rev().filter(move |it| includes(it.offset, it.time))
+    }
+
+    /// Says whether a replay ends before a record.
+    pub fn is_beyond(&self) -> impl Fn(&Record<'_>) -> bool + use<> {
+        let includes = self.includes();
+        move |record| !includes(record.offset, record.time)
+    }
+
+    fn is_inexact(&self) -> bool {
+        self.chain.inexact.iter().any(|&(from, to)| (from..=to).contains(&self.time))
+    }
 }
 
 /// Restorable moments, both ends included.
@@ -68,14 +110,31 @@ fn holders(claims: &[[&Slots; 2]], slot: u16) -> Option<(Vec<usize>, bool)> {
 impl Index {
     /// How to rebuild a moment; `None` if the archive does not cover it.
     pub fn point(&self, time: i64) -> Option<Point<'_>> {
-        let covers = |chain: &&Chain| (chain.start()..=chain.end()).contains(&time);
-        let mut chains: Vec<&Chain> = self.chains.iter().filter(covers).collect();
+        self.point_among(self.chains.iter(), time)
+    }
+
+    fn point_among<'a>(
+        &'a self,
+        chains: impl Iterator<Item = &'a Chain>,
+        time: i64,
+    ) -> Option<Point<'a>> {
+        let covering = chains.filter(|chain| (chain.start()..=chain.end()).contains(&time));
+        self.assemble(covering.map(|chain| Part::at(chain, time)).collect())
+    }
+
+    /// `None` if the parts lack a slot.
+    fn assemble<'a>(&'a self, mut parts: Vec<Part<'a>>) -> Option<Point<'a>> {
         // Of two masters at one time, the one whose history went on counts.
-        chains.sort_by_key(|chain| Reverse((chain.until, chain.id)));
-        chains.first()?;
-        let (mut table, mut is_exact) = (Vec::new(), true);
+        parts.sort_by_key(|it| Reverse((it.before_offset.is_some(), self.rank(it.chain))));
+        let time = parts.iter().map(|part| part.time).min()?;
+        let is_repeated = parts.iter().any(|part| {
+            let has_part = |later: &Chain| parts.iter().any(|it| it.chain.id == later.id);
+            self.backdated_successors(part.chain).any(has_part)
+                || (part.is_inexact() && *part.chain.pass(part.time).start() > 0)
+        });
+        let (mut table, mut is_exact) = (Vec::new(), !is_repeated);
         if self.source.is_cluster {
-            let claims = chains.iter().map(|chain| chain.slots_around(time));
+            let claims = parts.iter().map(|part| part.chain.slots_around(part.time));
             let claims: Vec<_> = claims.collect::<Option<_>>()?;
             let ranges = claims.iter().flatten().flat_map(|s| [&s.owned, &s.open, &s.assigned]);
             let edges = ranges
@@ -95,13 +154,11 @@ impl Index {
                 is_exact &= is_certain;
             }
         } else {
-            chains.truncate(1);
+            parts.truncate(1);
             table.push((0, vec![0]));
         }
-        let mut spans = chains.iter().flat_map(|chain| &chain.inexact);
-        is_exact &= !spans.any(|&(from, to)| (from..=to).contains(&time));
-        let parts = chains.into_iter().map(|chain| Part { chain, before_offset: None }).collect();
-        Some(Point { time, parts, holders: table, is_exact })
+        is_exact &= parts.iter().all(|part| part.time == time && !part.is_inexact());
+        Some(Point { time, parts, holders: table, is_exact, is_repeated })
     }
 
     /// The times at which [`Index::point`] may begin to give another kind of answer, ascending.
@@ -129,12 +186,28 @@ impl Index {
         spans
     }
 
-    /// The newest restorable moment.
+    /// The time of [`Index::newest_point`]. After a wrong clock, older points can have higher times.
     pub fn newest(&self) -> Option<i64> {
-        self.newest_until(i64::MAX)
+        Some(self.newest_point()?.time)
     }
 
-    /// The newest one that is not after `time`.
+    /// The last restorable point of the history.
+    pub fn newest_point(&self) -> Option<Point<'_>> {
+        let is_usable = |it: &&Chain| it.start() <= it.end() && !self.is_overdated(it);
+        let chains = Vec::from_iter(self.chains.iter().filter(is_usable));
+        let last = *chains.iter().max_by_key(|chain| self.rank(chain))?;
+        if !self.source.is_cluster {
+            return self.assemble(vec![Part::at(last, last.end())]);
+        }
+        let mut times = self.edges().into_iter().rev().map(|edge| edge - 1);
+        let common = times.find_map(|time| self.point_among(chains.iter().copied(), time));
+        let followed = chains.iter().filter(|chain| chain.idle_ms == last.idle_ms);
+        let ends = Vec::from_iter(followed.map(|chain| Part::at(chain, chain.end())));
+        let is_near = |point: &Point<'_>| ends.iter().all(|it| it.time - point.time <= TOGETHER_MS);
+        if common.as_ref().is_some_and(is_near) { common } else { self.assemble(ends).or(common) }
+    }
+
+    /// The last restorable time that is not after `time`.
     pub fn newest_until(&self, time: i64) -> Option<i64> {
         self.edges()
             .into_iter()
@@ -150,14 +223,17 @@ impl Index {
         // A snapshot's time is read a moment after it begins, so a flush that follows it may say less.
         let time = event.time.max(chain.start());
         if !self.source.is_cluster {
-            let parts = vec![Part { chain, before_offset: Some(flush.offset) }];
-            return Some(Point { time, parts, holders: vec![(0, vec![0])], is_exact: true });
+            let parts = vec![Part { chain, time, before_offset: Some(flush.offset) }];
+            let holders = vec![(0, vec![0])];
+            return Some(Point { time, parts, holders, is_exact: true, is_repeated: false });
         }
-        let mut point = self.point(time)?;
-        for part in &mut point.parts {
-            let own = event.shards.iter().find(|(id, _)| *id == part.chain.id);
-            part.before_offset = own.map(|(_, flush)| flush.offset);
-        }
-        Some(point)
+        let parts = self.chains.iter().filter_map(|chain| {
+            let own = event.shards.iter().find(|(id, _)| *id == chain.id);
+            let before_offset = own.map(|(_, flush)| flush.offset);
+            // The time of a flush before a setback may lie beyond its chain's end.
+            let is_reached = time <= chain.end() || own.is_some();
+            (chain.start() <= time && is_reached).then_some(Part { chain, time, before_offset })
+        });
+        self.assemble(parts.collect())
     }
 }

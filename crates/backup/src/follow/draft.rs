@@ -94,11 +94,8 @@ impl Draft {
 
     /// The newest point of a committed index, unless it needs an object that is missing.
     pub fn restorable(&self, committed: &Index) -> Option<i64> {
-        let point = committed.point(committed.newest()?)?;
-        let mut bases = point
-            .parts
-            .iter()
-            .filter_map(|part| part.chain.snapshots.iter().rfind(|it| it.time <= point.time));
+        let point = committed.newest_point()?;
+        let mut bases = point.parts.iter().filter_map(|part| part.bases().next());
         bases.all(|base| !self.broken.contains(&base.id)).then_some(point.time)
     }
 

@@ -316,7 +316,7 @@ impl<'a> Link<'a> {
         let broken = self.term.draft.lock().broken.clone();
         self.chain.with(|chain, _| {
             chain.snapshots.last().is_some_and(|last| {
-                chain.until - last.time >= period
+                chain.until - chain.time_of(last) >= period
                     || broken.contains(&last.id)
                     || chain.log_bytes >= LOG_BYTES_MIN.max(2 * last.rdb_bytes)
             })

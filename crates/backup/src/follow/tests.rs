@@ -122,7 +122,7 @@ fn a_time_that_occurs_twice_means_the_second() {
     let offset = rig.chain.position.offset;
     rig.feed(0, "PING redoubt-time:4000; SET a 2");
     assert_eq!((rig.times(), &rig.chain.inexact[..]), (vec![9000, 4000], &[(4000, 9000)][..]));
-    assert_eq!([3999, 4000].map(|time| rig.chain.offset_before_setback(time)), [0, offset]);
+    assert_eq!([3999, 4000].map(|time| rig.chain.pass(time)), [0..=offset, offset..=u64::MAX]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use topology::spread;
 
 use super::state::Rebuilt;
 use super::{Moment, present};
-use crate::archive::{Archive, FlushEvent, Index, Part, Ranges, Record};
+use crate::archive::{Archive, FlushEvent, Index, Part, Point, Ranges};
 use crate::dataset::{Build, Dataset};
 use crate::report::{say, show_series};
 use crate::servers::{Layout, Servers};
@@ -112,12 +112,9 @@ pub fn rebuild(
         let what = if is_flush { "flush" } else { "write" };
         say!("Warning: the archive ends at {}, so it lacks any later {what}.", show(newest));
     }
-    if !point.is_exact {
-        say!("Warning: this time is inexact: the follower was catching up, or slots were moving.");
-    }
+    warn_of_time(&index, moment, &point);
     let progress = super::progress("{spinner} Reading the archive: {bytes}, {bytes_per_sec}");
-    let (reader, mut shards) =
-        (Reader { archive, index: &index, time: point.time, build, progress }, Vec::new());
+    let (reader, mut shards) = (Reader { archive, index: &index, build, progress }, Vec::new());
     let is_needed = |at| point.holders.iter().any(|it| it.1.contains(&at)) || index.scope.is_none();
     let read =
         |&(at, part)| if is_needed(at) { reader.shard(part) } else { Ok(Dataset::new(build)) };
@@ -148,6 +145,26 @@ pub fn rebuild(
     })
 }
 
+fn warn_of_time(index: &Index, moment: Moment, point: &Point<'_>) {
+    if point.parts.iter().any(|part| part.time != point.time) {
+        say!(
+            "Warning: the shards end at different times, because their clocks differ or the follower lags. Each is restored to its own end."
+        );
+    } else if moment.time().is_some() && index.newest() < Some(point.time) {
+        say!(
+            "Warning: this time is from a clock that was set back later, so the archive has newer data."
+        );
+    } else if point.is_repeated && moment.time().is_some() {
+        say!(
+            "Warning: this time is inexact: it occurred twice, because a clock was set back. This is its second occurrence."
+        );
+    } else if !point.is_exact && !point.is_repeated {
+        say!(
+            "Warning: this time is inexact: the follower was catching up, or slots were moving, or a clock was set."
+        );
+    }
+}
+
 fn marks_flushes(master: &topology::Info) -> bool {
     master.get("redoubt_version").split('.').map(|it| it.parse().unwrap_or(0u32)).ge([0, 4])
 }
@@ -155,7 +172,6 @@ fn marks_flushes(master: &topology::Info) -> bool {
 struct Reader<'a> {
     archive: &'a Archive,
     index: &'a Index,
-    time: i64,
     build: Build,
     progress: ProgressBar,
 }
@@ -163,17 +179,8 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Begins with the last intact snapshot before the point. Any earlier one would need the same segments.
     fn shard(&self, part: &Part<'_>) -> Result<Dataset> {
-        let (Reader { archive, index, time, build, progress }, chain) = (self, part.chain);
-        let settled = chain.offset_before_setback(*time);
-        let is_beyond = |record: &Record<'_>| match part.before_offset {
-            Some(offset) => record.offset >= offset,
-            None => record.time > *time && record.offset > settled,
-        };
-        let bases = chain.snapshots.iter().rev().filter(|snapshot| match part.before_offset {
-            Some(offset) => snapshot.offset < offset,
-            None => snapshot.time <= *time,
-        });
-        for snapshot in bases {
+        let (Reader { archive, index, build, progress }, chain) = (self, part.chain);
+        for snapshot in part.bases() {
             let mut dataset = match Dataset::of_snapshot(archive, index, snapshot, *build, progress)
             {
                 Err(error) if !error.is::<Unavailable>() => {
@@ -182,10 +189,10 @@ impl Reader<'_> {
                 }
                 loaded => loaded?,
             };
-            match dataset.replay(archive, index, (chain, snapshot), is_beyond, progress) {
+            match dataset.replay(archive, index, (chain, snapshot), part.is_beyond(), progress) {
                 Ok(()) => {}
                 Err(error) if error.is::<Unavailable>() => return Err(error),
-                Err(error) if dataset.reached == *time && part.before_offset.is_none() => {
+                Err(error) if dataset.reached == part.time && part.before_offset.is_none() => {
                     say!(
                         "Warning: {error:#}. Writes of the point's last millisecond may be missing."
                     );

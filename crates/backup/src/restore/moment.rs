@@ -62,15 +62,16 @@ impl Moment {
 
     /// The point, and how to call it. `db` is the only database that is wanted.
     pub fn point(self, index: &Index, db: Option<usize>) -> Result<(Point<'_>, String)> {
-        let newest = index.newest().context("the archive has no restorable point yet")?;
-        let (time, note) = match self {
-            Moment::Newest => (newest, ", the newest point"),
-            Moment::At(time) => (time, ""),
-            Moment::Before(time) => (index.newest_until(time).unwrap_or(time), ""),
+        let last = index.newest_point().context("the archive has no restorable point yet")?;
+        let newest = last.time;
+        let time = match self {
+            Moment::Newest => return Ok((last, format!("{}, the newest point", show(newest)))),
+            Moment::At(time) => time,
+            Moment::Before(time) => index.newest_until(time.min(newest)).unwrap_or(time),
             Moment::BeforeFlush(_) => return before_flush(index, self.flush(index, db), newest),
         };
         if let Some(point) = index.point(time) {
-            return Ok((point, format!("{}{note}", show(time))));
+            return Ok((point, show(time)));
         }
         let spans = index.spans();
         let before = spans.iter().rfind(|span| span.to < time).map(|span| show(span.to));

@@ -1,0 +1,68 @@
+//! The order of an archive's points. History decides it, and a clock only labels the points.
+//!
+//! Within a chain, offsets give the order. Of two chains, the one that was followed last is the later. A time that a clock has
+//! shown twice means its second occurrence.
+
+use std::cmp::Reverse;
+use std::ops::RangeInclusive;
+
+use super::chain::{Chain, SETBACK_MS, Snapshot};
+use super::index::{Id, Index};
+
+impl Chain {
+    /// The offsets between two setbacks in which the clock last showed `time`.
+    pub fn pass(&self, time: i64) -> RangeInclusive<u64> {
+        let mut end = u64::MAX;
+        for &(start, to) in self.setbacks.iter().rev() {
+            if to <= time && !self.skips(time, &(start..=end)) {
+                return start..=end;
+            }
+            end = start;
+        }
+        0..=end
+    }
+
+    /// Whether the clock was set forward over `time` between these offsets.
+    pub(super) fn skips(&self, time: i64, offsets: &RangeInclusive<u64>) -> bool {
+        self.leaps.iter().any(|&(at, from, to)| offsets.contains(&at) && from < time && time < to)
+    }
+
+    /// The time of something at `offset`, lowered so that nothing later in this chain has a lower one.
+    pub(super) fn ordered_time(&self, offset: u64, time: i64) -> i64 {
+        self.setbacks.iter().filter(|it| it.0 >= offset).map(|it| it.1).fold(time, i64::min)
+    }
+
+    /// The first moment that can be rebuilt from a snapshot.
+    pub fn time_of(&self, snapshot: &Snapshot) -> i64 {
+        self.ordered_time(snapshot.offset, snapshot.time)
+    }
+}
+
+impl Index {
+    /// Higher for a chain that was followed later. Where the idle times do not tell, as in 0.2.0, the last masters' IDs do.
+    pub(super) fn rank(&self, chain: &Chain) -> (Reverse<u64>, bool, Id) {
+        (Reverse(chain.idle_ms), self.source.names.contains(&chain.position.replid), chain.id)
+    }
+
+    /// The chains that began with this one's keys after it had ended, and whose times say otherwise.
+    pub(super) fn backdated_successors<'a>(
+        &'a self,
+        chain: &'a Chain,
+    ) -> impl Iterator<Item = &'a Chain> {
+        self.chains.iter().filter(move |later| {
+            let claims = chain.claims.last().zip(later.claims.first());
+            later.id > chain.id
+                && self.rank(later) > self.rank(chain)
+                && later.start() <= later.end()
+                && (later.start() < chain.end() - SETBACK_MS || later.end() < chain.end())
+                && claims.is_none_or(|(last, first)| {
+                    later.idle_ms < chain.idle_ms && last.slots.overlaps(&first.slots)
+                })
+        })
+    }
+
+    /// Whether a chain's end only looks newer than that of a successor.
+    pub(super) fn is_overdated(&self, chain: &Chain) -> bool {
+        self.backdated_successors(chain).any(|later| later.end() < chain.end())
+    }
+}
