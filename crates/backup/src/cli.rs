@@ -20,7 +20,7 @@ use crate::follow::{FollowOptions, Follower, Phase, writer};
 use crate::restore::local::Files;
 use crate::restore::{Archived, End, Filter, Mode, Moment, Restore, Source, confirm};
 use crate::servers::Servers;
-use crate::store::{Location, Store, check_mounted};
+use crate::store::{self, Location, check_mounted};
 use crate::{report, time};
 
 /// A follower that has found no master for so long after its start has a wrong address or login.
@@ -201,7 +201,7 @@ struct RestoreArgs {
 impl ArchiveArgs {
     fn open(&self) -> Result<Archive> {
         let key = self.key_file.as_deref().map(Key::read).transpose()?;
-        Ok(Archive { store: Store::open(&self.archive, false)?, key })
+        Ok(Archive { store: store::open(&self.archive, false)?, key })
     }
 }
 

@@ -26,7 +26,7 @@ pub use archive::Key;
 pub use cli::{MachineLogin, check_follow, command, main};
 pub use follow::{FollowOptions, Follower, Phase, Status};
 pub use servers::{Access, Servers};
-pub use store::Location;
+pub use store::{Listed, Location, Store, Upload};
 
 /// An error that trying again cannot cure.
 #[derive(Debug)]

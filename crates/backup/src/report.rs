@@ -33,13 +33,13 @@ pub fn show_series(series: &Index) -> String {
 
 pub fn list(archive: &Archive) -> Result<()> {
     let index = archive.index()?;
-    let objects = archive.store.list("")?;
+    let objects = archive.store.list("", None)?;
     let bytes = objects.iter().map(|object| object.bytes).sum();
     let snapshots: usize = index.all_chains().map(|chain| chain.snapshots.len()).sum();
     let kind = if index.source.is_cluster { "cluster" } else { "group" };
     say!(
         "Archive:  {}, of a {kind}: {snapshots} snapshots, {}",
-        archive.store.location,
+        archive.store.location(),
         HumanBytes(bytes)
     );
     let (writer, now) = (&index.writer, time::now());

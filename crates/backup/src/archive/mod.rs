@@ -13,6 +13,7 @@ mod tests;
 mod timeline;
 
 use std::io::Read;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -26,21 +27,35 @@ pub use series::{ADDRESS, Identity};
 pub use timeline::{Part, Point, Span, has as has_slot};
 
 use crate::refusal;
-use crate::store::Store;
+use crate::store::{Store, Unavailable};
 
 /// How often a reader looks again for an index that the writer has deleted meanwhile.
 const INDEX_ATTEMPTS: usize = 5;
 
 #[derive(Clone)]
 pub struct Archive {
-    pub store: Store,
+    pub store: Arc<dyn Store>,
     pub key: Option<Key>,
+}
+
+/// Remembers why a read has failed. The decoders above it would make that look like damage.
+struct Download {
+    input: Box<dyn Read>,
+    failure: Option<Unavailable>,
+}
+
+impl Read for Download {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        self.input.read(buffer).inspect_err(|error| {
+            self.failure = Some(Unavailable(format!("the download has failed: {error}")))
+        })
+    }
 }
 
 impl Archive {
     /// The generations of the index that exist, ascending.
     pub fn generations(&self) -> Result<Vec<u64>> {
-        let listed = self.store.list("index")?;
+        let listed = self.store.list("index", None)?;
         let generation = |name: &str| match Name::parse(name)? {
             Name::Index(generation) => Some(generation),
             _ => None,
@@ -62,18 +77,18 @@ impl Archive {
                 ensure!(index.id == id && index.generation == generation, "its label is wrong");
                 Ok(index)
             };
-            let location = &self.store.location;
+            let location = self.store.location();
             return read()
                 .map(Some)
                 .map_err(|error| refusal(format!("cannot read {name} in {location}: {error:#}")));
         }
-        bail!("the index of {} changes faster than it can be read", self.store.location)
+        bail!("the index of {} changes faster than it can be read", self.store.location())
     }
 
     /// The newest index.
     pub fn index(&self) -> Result<Index> {
         self.find_index()?
-            .with_context(|| format!("{} holds no backup archive", self.store.location))
+            .with_context(|| format!("{} holds no backup archive", self.store.location()))
     }
 
     fn unpack_whole(&self, name: &str, bytes: &[u8]) -> Result<(String, Vec<u8>)> {
@@ -106,7 +121,8 @@ impl Archive {
         load: impl FnOnce(&mut dyn Read) -> Result<()>,
     ) -> Result<()> {
         let name = Name::Snapshot(id).to_string();
-        let mut download = self.store.download(&name)?.context("it is missing")?;
+        let input = self.store.download(&name)?.context("it is missing")?;
+        let mut download = Download { input, failure: None };
         let result =
             object::unpack(&mut download, self.key.as_ref(), &name).and_then(|(id, mut rdb)| {
                 ensure!(id == index.id, "it belongs to another archive");
@@ -117,14 +133,14 @@ impl Archive {
     }
 
     /// The numbers and contents of a chain's segments, from one on.
-    pub fn segments(
-        &self,
+    pub fn segments<'a>(
+        &'a self,
         index: &Index,
-        chain: &Chain,
+        chain: &'a Chain,
         first: u64,
     ) -> impl Iterator<Item = (u64, Result<Vec<u8>>)> {
         let names = (first..chain.next_segment).map(|number| chain.segment(number).to_string());
-        let contents = self.store.get_each(names).map(|(name, bytes)| {
+        let contents = self.store.get_each(Box::new(names)).map(|(name, bytes)| {
             let (id, contents) = self.unpack_whole(&name, &bytes?.context("it is missing")?)?;
             ensure!(id == index.id, "it belongs to another archive");
             Ok(contents)

@@ -35,7 +35,7 @@ use stdx::UnixMs;
 
 use crate::archive::{Archive, Key};
 use crate::servers::Servers;
-use crate::store::{Location, Store};
+use crate::store::{self, Location};
 use standby::Standby;
 use term::Term;
 
@@ -175,7 +175,7 @@ impl Follower {
         log: impl Fn(&str) + Send + Sync + 'static,
     ) -> Result<Follower> {
         let archive =
-            Archive { store: Store::open(&options.location, true)?, key: options.key.clone() };
+            Archive { store: store::open(&options.location, true)?, key: options.key.clone() };
         let (is_stopped, owes_commit, status, logged) = Default::default();
         let shared = Arc::new(Shared {
             options,

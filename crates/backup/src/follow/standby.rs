@@ -72,7 +72,7 @@ impl Standby {
                     self.shared.enter(Phase::Writing);
                     self.shared.committed(index.newest());
                     self.shared
-                        .log(&format!("Writing the archive {}.", self.archive.store.location));
+                        .log(&format!("Writing the archive {}.", self.archive.store.location()));
                     self.seen =
                         Some(Seen { index: index.clone(), since: Instant::now(), is_fresh: false });
                     (self.witness, self.confirmed_at) = (None, None);
@@ -82,7 +82,7 @@ impl Standby {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    let location = &self.archive.store.location;
+                    let location = self.archive.store.location();
                     let error = if self.phase() == Phase::Starting {
                         refuse_if_misconfigured(location, error)
                     } else {
@@ -205,7 +205,7 @@ impl Standby {
         let shares_address = !layout.identity.names.is_disjoint(&index.source.names);
         let may_begin = shares_address || layout.awaits_id || layout.identity.is_durable();
         if is_starting && (is_written || !may_begin) {
-            let (location, source) = (&self.archive.store.location, &index.source);
+            let (location, source) = (self.archive.store.location(), &index.source);
             let state = if is_written { ", whose follower is running" } else { "" };
             return Err(refusal(format!(
                 "{location} is the archive of another group ({source}){state}; choose another location"
@@ -263,7 +263,7 @@ impl Standby {
         if !self.archive.generations()?.is_empty() {
             return Ok(None);
         }
-        let (location, name) = (&self.archive.store.location, topology::printable(&name));
+        let (location, name) = (self.archive.store.location(), topology::printable(&name));
         Err(refusal(format!(
             "{location} is neither empty nor an archive: it has {name}, but no index"
         )))

@@ -137,7 +137,7 @@ fn the_clock_trusts_short_round_trips_until_they_are_contradicted() {
 
 fn archive(directory: &tempfile::TempDir) -> Archive {
     let location = Location::Directory(directory.path().into());
-    Archive { store: Store::open(&location, false).unwrap(), key: None }
+    Archive { store: store::open(&location, false).unwrap(), key: None }
 }
 
 #[test]

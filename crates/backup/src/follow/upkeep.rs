@@ -56,7 +56,7 @@ pub fn find_missing(
     for directory in ["snapshots", "log"] {
         let names = needed.iter().map(|(_, name)| name).filter(|name| name.starts_with(directory));
         if let Some(first) = names.min() {
-            let listed = archive.store.list_after(directory, first.strip_suffix(".lz4"))?;
+            let listed = archive.store.list(directory, first.strip_suffix(".lz4"))?;
             present.extend(listed.into_iter().filter(is_whole).map(|it| it.name));
         }
     }
@@ -98,14 +98,14 @@ impl Sweep {
 
     pub fn run(&self, archive: &Archive) -> Result<()> {
         for directory in ["snapshots", "log"] {
-            let names = archive.store.list(directory)?.into_iter().map(|found| found.name);
+            let names = archive.store.list(directory, None)?.into_iter().map(|found| found.name);
             archive
                 .store
                 .delete_all(&names.filter(|name| self.is_garbage(name)).collect::<Vec<_>>())?;
-            archive.store.remove_unfinished(directory, |name| self.is_garbage(name));
+            archive.store.remove_unfinished(directory, &|name| self.is_garbage(name));
         }
         let is_old = |name: &str| matches!(Name::parse(name), Some(Name::Index(n)) if n < self.index.generation);
-        archive.store.remove_unfinished("index", is_old);
+        archive.store.remove_unfinished("index", &is_old);
         Ok(())
     }
 }

@@ -55,7 +55,7 @@ pub fn commit(archive: &Archive, index: &mut Index) -> Result<bool> {
 /// Refuses a store that would let two followers create the same generation.
 pub fn check_conditional_writes(archive: &Archive, index: &Index) -> Result<()> {
     if archive.create_index(index)? && archive.generations()?.last() == Some(&index.generation) {
-        let location = &archive.store.location;
+        let location = archive.store.location();
         return Err(refusal(format!(
             "{location} ignores conditional writes (If-None-Match), so two followers could damage the archive"
         )));

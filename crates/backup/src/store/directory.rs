@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 
-use super::{Location, Store};
+use super::Inode;
 
-#[derive(Default)]
 pub struct Directory {
+    root: PathBuf,
     /// The device and inode of the directory that is known to hold the archive.
-    attached: Mutex<Option<(u64, u64)>>,
+    attached: Mutex<Option<Inode>>,
     is_private: AtomicBool,
 }
 
@@ -44,56 +44,53 @@ pub fn check_mounted(archive: &Path, note: &Path) -> Result<()> {
     Ok(())
 }
 
-impl Store {
-    /// What the path leads to now. `None` for S3 too.
-    pub fn inode(&self) -> Option<(u64, u64)> {
-        let Location::Directory(root) = &self.location else { return None };
-        fs::metadata(root).ok().map(|found| (found.dev(), found.ino()))
+impl Directory {
+    pub fn new(root: &Path) -> Directory {
+        Directory { root: root.into(), attached: Mutex::default(), is_private: false.into() }
     }
 
-    /// Allows writes to this directory, and to no other that the path may lead to later.
-    pub fn attach(&self, inode: Option<(u64, u64)>) {
-        if inode.is_some() {
-            *self.directory.attached.lock() = inode;
-        }
+    pub fn inode(&self) -> Option<Inode> {
+        fs::metadata(&self.root).ok().map(|found| (found.dev(), found.ino()))
+    }
+
+    pub fn attach(&self, inode: Inode) {
+        *self.attached.lock() = Some(inode);
     }
 
     pub fn check_attached(&self) -> Result<()> {
         let inode = self.inode();
         ensure!(
-            *self.directory.attached.lock() == inode,
+            *self.attached.lock() == inode,
             "{} was unmounted or removed. Mount it, or restart the follower to begin a new archive",
-            self.location
+            self.root.display()
         );
         Ok(())
     }
 
     /// Keeps other local users from reading snapshots and segments, present and future.
     pub fn make_private(&self) -> Result<()> {
-        let Location::Directory(root) = &self.location else { return Ok(()) };
         self.check_attached()?;
-        self.directory.is_private.store(true, Relaxed);
-        for path in ["snapshots", "log"].map(|name| root.join(name)) {
+        self.is_private.store(true, Relaxed);
+        for path in ["snapshots", "log"].map(|name| self.root.join(name)) {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
             fs::set_permissions(&path, Permissions::from_mode(0o700))?;
         }
-        self.list("snapshots")?.iter().for_each(|object| self.restrict(&object.name));
+        for file in fs::read_dir(self.root.join("snapshots"))?.flatten() {
+            self.restrict(&format!("snapshots/{}", file.file_name().display()));
+        }
         Ok(())
     }
 
     /// Gives a file the mode that keeps copies of it private too. Its directory protects it if that fails.
     pub(super) fn restrict(&self, name: &str) {
-        if let Location::Directory(root) = &self.location
-            && self.directory.is_private.load(Relaxed)
-        {
-            _ = fs::set_permissions(root.join(name), Permissions::from_mode(0o600));
+        if self.is_private.load(Relaxed) {
+            _ = fs::set_permissions(self.root.join(name), Permissions::from_mode(0o600));
         }
     }
 
     /// In a directory, removes the temporary files that a killed process left for objects that are `unwanted`.
     pub fn remove_unfinished(&self, directory: &str, unwanted: impl Fn(&str) -> bool) {
-        let Location::Directory(root) = &self.location else { return };
-        for file in fs::read_dir(root.join(directory)).into_iter().flatten().flatten() {
+        for file in fs::read_dir(self.root.join(directory)).into_iter().flatten().flatten() {
             if let Some((name, _)) = file.file_name().to_string_lossy().split_once('#')
                 && unwanted(&format!("{directory}/{name}"))
             {

@@ -1,62 +1,101 @@
-//! Named objects in a directory or an S3 bucket, with blocking calls. An object appears whole or not at all.
+//! Named objects with blocking calls: in a directory, in an S3 bucket, or in the simulator.
 
 mod credentials;
 mod directory;
 mod http;
 mod location;
+mod objects;
 mod transfer;
 
 use std::collections::VecDeque;
-use std::os::unix::fs::DirBuilderExt;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::io::{Read, Write};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::Result;
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
-use object_store::local::LocalFileSystem;
-use object_store::path::Path;
-use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
-use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
 pub use directory::check_mounted;
 pub use location::Location;
+pub use objects::{open, refuse_if_misconfigured};
 
-use crate::refusal;
-use transfer::get;
+/// A directory's device and inode.
+pub type Inode = (u64, u64);
 
-/// Requests that one call has under way at a time.
-const PARALLEL: usize = 8;
-/// After an object of this size, fewer are fetched ahead, to bound the memory.
-const LARGE_BYTES: usize = 512 << 10;
-/// S3 error codes that a person has to act on.
-const SETUP_ERRORS: [&str; 5] = [
-    "NoSuchBucket",
-    "AccessDenied",
-    "InvalidAccessKeyId",
-    "SignatureDoesNotMatch",
-    "AuthorizationHeaderMalformed",
-];
+/// Objects in the order in which they were asked for, each with its name.
+pub type Fetched<'a> = Box<dyn Iterator<Item = (String, Result<Option<Bytes>>)> + 'a>;
 
-/// A handle to the objects under one location. Clones share their connections.
-#[derive(Clone)]
-pub struct Store {
-    pub location: Location,
-    objects: Arc<dyn ObjectStore>,
-    /// The client for uploads, once the first [`Store::create`] has shown whether the store takes checksums.
-    uploads: Arc<OnceLock<Arc<dyn ObjectStore>>>,
-    prefix: Path,
-    runtime: Handle,
-    directory: Arc<directory::Directory>,
-    /// The runtime's thread ends with the last clone.
-    _running: Arc<oneshot::Sender<()>>,
+/// The objects under one location. An object appears whole or not at all. A call that fails may still have had its effect.
+pub trait Store: Send + Sync {
+    /// Where they are.
+    fn location(&self) -> &Location;
+
+    /// The objects under a directory, or all for an empty name. Names up to `after` may be left out.
+    fn list(&self, directory: &str, after: Option<&str>) -> Result<Vec<Listed>>;
+
+    /// The name of anything but an index, if there is one.
+    fn first_name(&self) -> Result<Option<String>>;
+
+    /// A whole object; `None` if there is none.
+    fn get(&self, name: &str) -> Result<Option<Bytes>>;
+
+    /// Several objects, which may be fetched ahead of their use.
+    fn get_each<'a>(&'a self, names: Box<dyn Iterator<Item = String> + 'a>) -> Fetched<'a> {
+        Box::new(names.map(|name| (name.clone(), self.get(&name))))
+    }
+
+    /// Begins to read an object that may be too large for memory; `None` if there is none.
+    fn download(&self, name: &str) -> Result<Option<Box<dyn Read>>>;
+
+    /// Creates an object, unless the name is taken. That may be by an earlier attempt of this very call.
+    fn create(&self, name: &str, bytes: Bytes) -> Result<bool>;
+
+    /// Writes objects. After an error, `objects` keeps those that remain to be written.
+    fn put_all(&self, objects: &mut VecDeque<(String, Bytes)>) -> Result<()>;
+
+    /// Begins to write an object, in about so much memory.
+    fn upload(&self, name: &str, memory_bytes: usize) -> Box<dyn Upload>;
+
+    /// Deletes objects. One that is gone already is no error.
+    fn delete_all(&self, names: &[String]) -> Result<()>;
+
+    /// The directory that the location leads to now, if it is one.
+    fn inode(&self) -> Option<Inode> {
+        None
+    }
+
+    /// Allows writes to this directory, and to no other that the location may lead to later.
+    fn attach(&self, _: Option<Inode>) {}
+
+    /// Fails if the location leads to another directory than that.
+    fn check_attached(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Keeps other local users from reading the objects, present and future.
+    fn make_private(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Removes the temporary files that a killed process left for objects that are unwanted.
+    fn remove_unfinished(&self, _directory: &str, _is_unwanted: &dyn Fn(&str) -> bool) {}
+}
+
+/// An object that is being written. Dropping it discards what was written.
+pub trait Upload: Write {
+    /// Makes the object appear, and returns its size.
+    fn finish(self: Box<Self>) -> Result<u64>;
+}
+
+/// An object in a listing.
+pub struct Listed {
+    /// Its name, with its directory.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
 }
 
 /// A request has failed, which says nothing about the object.
 #[derive(Clone, Debug)]
-pub struct Unavailable(String);
+pub struct Unavailable(pub String);
 
 impl std::fmt::Display for Unavailable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -65,260 +104,3 @@ impl std::fmt::Display for Unavailable {
 }
 
 impl std::error::Error for Unavailable {}
-
-/// An object's name and size.
-pub struct Listed {
-    pub name: String,
-    pub bytes: u64,
-}
-
-impl Store {
-    /// Prepares the client, without a request. With `creates`, a missing directory is made, for its owner only.
-    pub fn open(location: &Location, creates: bool) -> Result<Store> {
-        let (objects, prefix): (Arc<dyn ObjectStore>, _) = match location {
-            Location::Directory(path) => {
-                if creates {
-                    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-                    made.with_context(|| format!("cannot create {location}"))?;
-                }
-                std::fs::read_dir(path).with_context(|| format!("cannot open {location}"))?;
-                let files = LocalFileSystem::new_with_prefix(path)?;
-                (Arc::new(files.with_fsync(true)), Path::default())
-            }
-            Location::S3 { bucket, prefix } => {
-                (Arc::new(s3(bucket, true)?.build().map_err(flatten)?), Path::parse(prefix)?)
-            }
-        };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (running, ended) = oneshot::channel::<()>();
-        let handle = runtime.handle().clone();
-        std::thread::Builder::new().name("backup-store".into()).spawn(move || {
-            _ = runtime.block_on(ended);
-        })?;
-        let location = location.clone();
-        let store = Store {
-            location,
-            objects,
-            uploads: Arc::default(),
-            prefix,
-            runtime: handle,
-            directory: Arc::default(),
-            _running: Arc::new(running),
-        };
-        store.attach(store.inode());
-        Ok(store)
-    }
-
-    fn path(&self, name: &str) -> Path {
-        let parts = name.split('/').filter(|part| !part.is_empty());
-        self.prefix.parts().chain(parts.map(Into::into)).collect()
-    }
-
-    fn uploads(&self) -> &dyn ObjectStore {
-        self.uploads.get().unwrap_or(&self.objects)
-    }
-
-    fn run<T>(&self, work: impl Future<Output = object_store::Result<T>>) -> Result<T> {
-        self.runtime.block_on(work).map_err(flatten)
-    }
-
-    /// The objects under a directory; all of them for an empty name.
-    pub fn list(&self, directory: &str) -> Result<Vec<Listed>> {
-        self.list_after(directory, None)
-    }
-
-    /// The same, but names up to `after` may be left out.
-    pub fn list_after(&self, directory: &str, after: Option<&str>) -> Result<Vec<Listed>> {
-        let path = self.path(directory);
-        let found: Vec<_> = self.run(async {
-            let listing = match after {
-                Some(name) => self.objects.list_with_offset(Some(&path), &self.path(name)),
-                None => self.objects.list(Some(&path)),
-            };
-            listing.try_collect().await
-        })?;
-        let listed = found.iter().map(|object| {
-            let name = object.location.as_ref().strip_prefix(self.prefix.as_ref());
-            Listed { name: name.unwrap_or("").trim_start_matches('/').into(), bytes: object.size }
-        });
-        Ok(listed.collect())
-    }
-
-    /// The name of any object, if there is one.
-    pub fn first_name(&self) -> Result<Option<String>> {
-        let first = self.run(async {
-            let top = self.objects.list_with_delimiter(Some(&self.prefix)).await?;
-            let files = top.objects.into_iter().map(|object| object.location);
-            Ok(files.chain(top.common_prefixes).collect::<Vec<_>>())
-        })?;
-        let names = first.iter().filter(|path| **path != self.prefix).filter_map(Path::filename);
-        // A new file system has the first, and a first commit that was interrupted leaves the second.
-        Ok(names.filter(|name| !["lost+found", "index"].contains(name)).map(String::from).next())
-    }
-
-    /// A whole object; `None` if there is none.
-    pub fn get(&self, name: &str) -> Result<Option<Bytes>> {
-        self.run(get(Arc::clone(&self.objects), self.path(name)))
-    }
-
-    /// Objects in order, fetched some ahead of their use.
-    pub fn get_each(
-        &self,
-        mut names: impl Iterator<Item = String>,
-    ) -> impl Iterator<Item = (String, Result<Option<Bytes>>)> {
-        let (mut ahead, mut depth) = (VecDeque::new(), 2_usize);
-        std::iter::from_fn(move || {
-            for name in names.by_ref().take(depth.saturating_sub(ahead.len())) {
-                let task = self.runtime.spawn(get(Arc::clone(&self.objects), self.path(&name)));
-                ahead.push_back((name, task));
-            }
-            let (name, task) = ahead.pop_front()?;
-            let object = self.run(async { task.await? });
-            let is_large = matches!(&object, Ok(Some(bytes)) if bytes.len() > LARGE_BYTES);
-            depth = if is_large { 2 } else { PARALLEL.min(depth + 1) };
-            Some((name, object))
-        })
-    }
-
-    /// Creates an object, unless the name is taken. That may be by an earlier attempt of this very call.
-    pub fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
-        self.check_attached()?;
-        let path = self.path(name);
-        let create = |objects: &Arc<dyn ObjectStore>| {
-            self.run(async {
-                match objects.put_opts(&path, bytes.clone().into(), PutMode::Create.into()).await {
-                    Err(Error::AlreadyExists { .. }) => Ok(false),
-                    other => {
-                        other.map(|_| _ = self.uploads.set(Arc::clone(objects))).map(|()| true)
-                    }
-                }
-            })
-        };
-        let mut created = create(self.uploads.get().unwrap_or(&self.objects));
-        if let (Err(error), None, Location::S3 { bucket, .. }) =
-            (&created, self.uploads.get(), &self.location)
-            && ["400 Bad Request", "501 Not Implemented"]
-                .iter()
-                .any(|it| error.to_string().contains(it))
-        {
-            created = create(&(Arc::new(s3(bucket, false)?.build().map_err(flatten)?) as _));
-        }
-        created.map_err(|error| match missing_feature(&error.to_string()) {
-    Some(feature) => refusal(format!("{} does not support {feature}, which keep two followers from damaging the archive: {error}", self.location)),
-    None => error,
-})
-    }
-
-    /// Writes objects. After an error, `objects` keeps those that remain to be written.
-    pub fn put_all(&self, objects: &mut VecDeque<(String, Bytes)>) -> Result<()> {
-        self.check_attached()?;
-        let puts = objects.clone().into_iter().map(|(name, bytes)| async move {
-            self.uploads().put(&self.path(&name), bytes.into()).await.map(|_| self.restrict(&name))
-        });
-        self.run(async {
-            let mut done = stream::iter(puts).buffered(PARALLEL);
-            while done.try_next().await?.is_some() {
-                objects.pop_front();
-            }
-            Ok(())
-        })
-    }
-
-    /// Deletes objects. One that is gone already is no error.
-    pub fn delete_all(&self, names: &[String]) -> Result<()> {
-        self.check_attached()?;
-        let deletes = names.iter().map(|name| async move {
-            match self.objects.delete(&self.path(name)).await {
-                Err(Error::NotFound { .. }) => Ok(()),
-                other => other,
-            }
-        });
-        self.run(stream::iter(deletes).buffer_unordered(PARALLEL).try_collect())
-    }
-}
-
-/// What the store lacks, going by the error of a conditional write.
-fn missing_feature(error: &str) -> Option<&'static str> {
-    use rustix::io::Errno;
-    let is = |errno: Errno| error.contains(&format!("(os error {})", errno.raw_os_error()));
-    // The client calls a failed link(2) a rename.
-    if error.contains("Unable to rename")
-        && [Errno::PERM, Errno::NOTSUP, Errno::NOSYS].into_iter().any(is)
-    {
-        return Some("hard links");
-    }
-    let signs = ["501 Not Implemented", "NotImplemented", "If-None-Match"];
-    signs.iter().any(|sign| error.contains(sign)).then_some("conditional writes (If-None-Match)")
-}
-
-fn s3(bucket: &str, with_checksums: bool) -> Result<AmazonS3Builder> {
-    let retry = RetryConfig {
-        max_retries: 6,
-        retry_timeout: Duration::from_secs(30),
-        ..Default::default()
-    };
-    let mut builder = AmazonS3Builder::from_env();
-    if let Some(container) = credentials::Container::from_settings(&builder)? {
-        builder = builder.with_credentials(Arc::new(container));
-    }
-    // A bucket with Object Lock refuses uploads without a checksum.
-    let is_unwanted = std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION")
-        .is_ok_and(|value| value.eq_ignore_ascii_case("when_required"));
-    if with_checksums
-        && !is_unwanted
-        && builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_none()
-    {
-        builder = builder.with_checksum_algorithm(Checksum::SHA256);
-    }
-    // Whoever names an http:// endpoint has chosen it.
-    let is_http = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint]
-        .iter()
-        .find_map(|key| builder.get_config_value(key))
-        .is_some_and(|url| url.starts_with("http://"));
-    Ok(builder
-        .with_bucket_name(bucket)
-        .with_allow_http(is_http)
-        .with_retry(retry)
-        .with_disable_bulk_delete(true)
-        .with_http_connector(http::Connector))
-}
-
-/// One line for an error whose causes mostly repeat its text.
-fn flatten(error: Error) -> anyhow::Error {
-    let mut text = error.to_string();
-    for cause in anyhow!(error).chain().map(ToString::to_string) {
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    Unavailable(text.replace(char::is_control, " ")).into()
-}
-
-/// Turns the error of a first request into a refusal if it shows a wrong bucket, login or directory.
-pub fn refuse_if_misconfigured(location: &Location, error: anyhow::Error) -> anyhow::Error {
-    let text = format!("{error:#}");
-    let is_setup = match location {
-        Location::Directory(_) => {
-            ["Permission denied", "Read-only"].iter().any(|s| text.contains(s))
-        }
-        Location::S3 { .. } => SETUP_ERRORS.iter().any(|code| text.contains(code)),
-    };
-    if is_setup { refusal(text) } else { error }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_unsupported_link_is_blamed_on_hard_links() {
-        use rustix::io::Errno;
-        let cause = |errno| {
-            missing_feature(&format!("Unable to rename file: {}", std::io::Error::from(errno)))
-        };
-        assert_eq!(
-            [Errno::PERM, Errno::NOTSUP, Errno::NOSPC].map(cause),
-            [Some("hard links"), Some("hard links"), None]
-        );
-    }
-}

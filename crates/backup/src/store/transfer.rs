@@ -13,7 +13,8 @@ use object_store::{
 };
 use tokio::task::JoinHandle;
 
-use super::{Store, Unavailable};
+use super::objects::Objects;
+use super::{Store, Upload};
 
 /// S3 allows 10,000 parts, and some stores want them equal, so a compressed snapshot may have 312 GiB.
 const PART_BYTES: usize = 32 << 20;
@@ -23,16 +24,10 @@ const PART_BYTES_MIN: usize = 5 << 20;
 const SMALL_PARTS_UNTIL: u64 = 5 << 30;
 
 /// An object that is being read.
-pub struct Download {
-    store: Store,
-    source: Source,
-    /// Why a read has failed. The decoders in between would make it look like damage.
-    pub failure: Option<Unavailable>,
-}
-
-enum Source {
-    File(std::fs::File),
-    Stream(Body, Bytes),
+struct Download {
+    store: Objects,
+    body: Body,
+    chunk: Bytes,
 }
 
 /// The bytes of an object. The client resumes a broken transfer only in its first 30 s; this does so for as long as each
@@ -79,9 +74,9 @@ pub async fn get(objects: Arc<dyn ObjectStore>, path: Path) -> object_store::Res
     Ok(Some(whole.into()))
 }
 
-/// An object that is being written. It appears with [`Upload::finish`]; dropping it discards its parts.
-pub struct Upload {
-    store: Store,
+/// An object that is being written in parts.
+struct Parts {
+    store: Objects,
     name: String,
     part: Vec<u8>,
     part_bytes: usize,
@@ -91,68 +86,48 @@ pub struct Upload {
     bytes: u64,
 }
 
-impl Store {
-    /// Begins to read an object; `None` if there is none.
-    pub fn download(&self, name: &str) -> Result<Option<Download>> {
-        let found = self.run(async {
-            match self.objects.get(&self.path(name)).await {
-                Err(Error::NotFound { .. }) => Ok(None),
-                other => other.map(Some),
-            }
-        })?;
-        let source = found.map(|found| match found.payload {
-            GetResultPayload::File(file, _) => Source::File(file),
-            GetResultPayload::Stream(chunks) => {
-                let (objects, path) = (Arc::clone(&self.objects), self.path(name));
-                Source::Stream(
-                    Body { objects, path, chunks, received: 0, requested_from: 0 },
-                    Bytes::new(),
-                )
-            }
-        });
-        Ok(source.map(|source| Download { store: self.clone(), source, failure: None }))
-    }
-
-    /// Begins to write an object, in about so much memory.
-    pub fn upload(&self, name: &str, memory_bytes: usize) -> Upload {
-        let part_bytes = (memory_bytes / 2).clamp(PART_BYTES_MIN, PART_BYTES);
-        Upload {
-            store: self.clone(),
-            name: name.into(),
-            part: Vec::new(),
-            part_bytes,
-            multipart: None,
-            sending: None,
-            bytes: 0,
+pub fn download(store: &Objects, name: &str) -> Result<Option<Box<dyn Read>>> {
+    let found = store.run(async {
+        match store.objects.get(&store.path(name)).await {
+            Err(Error::NotFound { .. }) => Ok(None),
+            other => other.map(Some),
         }
-    }
+    })?;
+    Ok(found.map(|found| match found.payload {
+        GetResultPayload::File(file, _) => Box::new(file) as Box<dyn Read>,
+        GetResultPayload::Stream(chunks) => {
+            let (objects, path) = (Arc::clone(&store.objects), store.path(name));
+            let body = Body { objects, path, chunks, received: 0, requested_from: 0 };
+            Box::new(Download { store: store.clone(), body, chunk: Bytes::new() })
+        }
+    }))
+}
+
+pub fn upload(store: &Objects, name: &str, memory_bytes: usize) -> Box<dyn Upload> {
+    Box::new(Parts {
+        store: store.clone(),
+        name: name.into(),
+        part: Vec::new(),
+        part_bytes: (memory_bytes / 2).clamp(PART_BYTES_MIN, PART_BYTES),
+        multipart: None,
+        sending: None,
+        bytes: 0,
+    })
 }
 
 impl Read for Download {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.receive(buffer).inspect_err(|error| {
-            self.failure = Some(Unavailable(format!("the download has failed: {error}")))
-        })
-    }
-}
-
-impl Download {
-    fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let (stream, chunk) = match &mut self.source {
-            Source::File(file) => return file.read(buffer),
-            Source::Stream(stream, chunk) => (stream, chunk),
-        };
-        while chunk.is_empty() {
-            match self.store.run(stream.next()).map_err(io::Error::other)? {
-                Some(next) => *chunk = next,
+        while self.chunk.is_empty() {
+            match self.store.run(self.body.next()).map_err(io::Error::other)? {
+                Some(next) => self.chunk = next,
                 None => return Ok(0),
             }
         }
-        chunk.reader().read(buffer)
+        (&mut self.chunk).reader().read(buffer)
     }
 }
 
-impl Upload {
+impl Parts {
     fn send_part(&mut self) -> Result<()> {
         self.store.check_attached()?;
         self.wait_for_part()?;
@@ -171,9 +146,10 @@ impl Upload {
     fn wait_for_part(&mut self) -> Result<()> {
         self.sending.take().map_or(Ok(()), |task| self.store.run(async { task.await? }))
     }
+}
 
-    /// Completes the object and returns its size.
-    pub fn finish(mut self) -> Result<u64> {
+impl Upload for Parts {
+    fn finish(mut self: Box<Self>) -> Result<u64> {
         self.store.check_attached()?;
         if self.multipart.is_none() {
             let whole = std::mem::take(&mut self.part);
@@ -194,7 +170,7 @@ impl Upload {
     }
 }
 
-impl Write for Upload {
+impl Write for Parts {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let full = if self.bytes < SMALL_PARTS_UNTIL { self.part_bytes } else { PART_BYTES };
         self.part.reserve_exact(full - self.part.len());
@@ -212,7 +188,7 @@ impl Write for Upload {
     }
 }
 
-impl Drop for Upload {
+impl Drop for Parts {
     fn drop(&mut self) {
         if let Some(mut multipart) = self.multipart.take() {
             self.sending.iter().for_each(JoinHandle::abort);
