@@ -313,10 +313,9 @@ fn follow(args: FollowArgs, write_log: fn(&[u8]), machine_login: MachineLogin) -
     }
     let log =
         move |line: &str| write_log(format!("{} {line}\n", time::show(time::now())).as_bytes());
-    let (follower, started) = (
-        Follower::start(args.group.servers(args.seeds, machine_login)?, options, log)?,
-        Instant::now(),
-    );
+    let servers = args.group.servers(args.seeds, machine_login)?;
+    let store = store::open(&options.location, true)?;
+    let (follower, started) = (Follower::start(servers, store, options, log)?, Instant::now());
     while !is_signalled.load(Relaxed) {
         let status = follower.status();
         if status.phase == Phase::Ended {

@@ -52,5 +52,7 @@ fn random_bytes<const N: usize>() -> [u8; N] {
 }
 
 fn random_id() -> String {
-    format!("{:032x}", u128::from_le_bytes(random_bytes()))
+    let mut bytes = [0; 16];
+    os::sys::fill_random(&mut bytes);
+    format!("{:032x}", u128::from_le_bytes(bytes))
 }

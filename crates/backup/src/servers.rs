@@ -85,6 +85,10 @@ impl Servers {
         Servers { scope: None, seeds, group, access, members: Vec::new(), ids: BTreeSet::new() }
     }
 
+    pub(crate) fn access(&self) -> Access {
+        Arc::clone(&self.access)
+    }
+
     /// For the next connection.
     pub(crate) fn options(&self) -> Options {
         (self.access)()

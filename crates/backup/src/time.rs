@@ -8,7 +8,8 @@ use jiff::{Span, SpanRelativeTo, Timestamp, civil};
 const FORMS: &str = "expected 2026-05-01T14:30:00Z, a local time such as \"2026-05-01 14:30\" or 14:30, the time of a log line, \"10m ago\", or @UNIX-SECONDS";
 
 pub fn now() -> i64 {
-    Timestamp::now().as_millisecond()
+    let since = os::time::SystemTime::now().duration_since(os::time::UNIX_EPOCH);
+    since.map_or(0, |it| it.as_millis() as i64)
 }
 
 /// ISO 8601 in the local zone, as `--until` accepts it.

@@ -1,4 +1,4 @@
-//! Asks some seeds and everybody that they name, once. For tools: the calls block, and do not run in the simulator.
+//! Asks some seeds and everybody that they name, once. For tools: the calls block.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -19,6 +19,10 @@ pub struct Found<T> {
 
 /// Asks several members at once, so that their timeouts do not add up.
 pub fn ask_all<M: Sync, T: Send>(members: &[M], ask: impl Fn(&M) -> T + Sync) -> Vec<T> {
+    // The simulator has no scoped threads.
+    if os::process::is_simulated() {
+        return members.iter().map(ask).collect();
+    }
     let ask_some = |some: &[M]| {
         os::thread::scope(|scope| {
             let threads: Vec<_> = some.iter().map(|member| scope.spawn(|| ask(member))).collect();

@@ -21,7 +21,9 @@ use bytes::Bytes;
 pub use chain::{Chain, Flush, Position, Ranges, Routed, Slots, Snapshot, merged};
 pub use cipher::Key;
 pub use flushes::FlushEvent;
-pub use index::{Id, Index, Name, Writer};
+#[cfg(test)]
+pub use index::Writer;
+pub use index::{Id, Index, Name};
 pub use record::Record;
 pub use series::{ADDRESS, Identity};
 pub use timeline::{Part, Point, Span, has as has_slot};
@@ -53,9 +55,15 @@ impl Read for Download {
 }
 
 impl Archive {
-    /// The generations of the index that exist, ascending.
-    pub fn generations(&self) -> Result<Vec<u64>> {
-        let listed = self.store.list("index", None)?;
+    /// The generations of the index that exist, ascending. Those before `first` may be left out: in a versioned bucket, a listing
+    /// of all has to pass the delete marker of each earlier generation.
+    pub fn generations(&self, first: u64) -> Result<Vec<u64>> {
+        let after = first.checked_sub(1).map(|before| Name::Index(before).to_string());
+        let mut listed = self.store.list("index", after.as_deref())?;
+        // An operator may have deleted a damaged index.
+        if listed.is_empty() && after.is_some() {
+            listed = self.store.list("index", None)?;
+        }
         let generation = |name: &str| match Name::parse(name)? {
             Name::Index(generation) => Some(generation),
             _ => None,
@@ -65,10 +73,11 @@ impl Archive {
         Ok(all)
     }
 
-    /// The newest index; `None` if the location has none.
-    pub fn find_index(&self) -> Result<Option<Index>> {
+    /// The newest index; `None` if the location has none. `known` is a generation that has existed, or 0.
+    pub fn find_index(&self, mut known: u64) -> Result<Option<Index>> {
         for _ in 0..INDEX_ATTEMPTS {
-            let Some(generation) = self.generations()?.pop() else { return Ok(None) };
+            let Some(generation) = self.generations(known)?.pop() else { return Ok(None) };
+            known = generation;
             let name = Name::Index(generation).to_string();
             let Some(bytes) = self.store.get(&name)? else { continue };
             let read = || {
@@ -87,7 +96,7 @@ impl Archive {
 
     /// The newest index.
     pub fn index(&self) -> Result<Index> {
-        self.find_index()?
+        self.find_index(0)?
             .with_context(|| format!("{} holds no backup archive", self.store.location()))
     }
 
@@ -99,10 +108,8 @@ impl Archive {
     }
 
     /// A whole object for the archive with this ID.
-    pub fn pack(&self, id: &str, name: Name, contents: &[u8]) -> Result<(String, Bytes)> {
-        let name = name.to_string();
-        let bytes = object::pack(contents, self.key.as_ref(), object::FORMAT, id, &name)?;
-        Ok((name, bytes))
+    pub fn pack(&self, id: &str, name: Name, contents: &[u8]) -> Result<Bytes> {
+        Ok(object::pack(contents, self.key.as_ref(), object::FORMAT, id, &name.to_string())?)
     }
 
     /// Stores an index, unless its generation exists.

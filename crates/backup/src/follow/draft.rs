@@ -58,6 +58,11 @@ impl Draft {
         self.open.keys().copied().collect()
     }
 
+    /// A chain that the caller has acquired.
+    pub fn chain(&self, id: Id) -> &Chain {
+        self.index.chain(id).expect("retention spares an acquired chain")
+    }
+
     /// Changes a chain that the caller has acquired, and adds to its records.
     pub fn extend<T>(&mut self, id: Id, change: impl FnOnce(&mut Chain, &mut Vec<u8>) -> T) -> T {
         let chain = self.index.chain_mut(id).expect("retention spares an acquired chain");

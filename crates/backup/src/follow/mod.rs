@@ -1,17 +1,24 @@
 //! The follower: a standby until it may write the archive, and then its writer until it is stopped or deposed.
 //!
-//! ```text
-//! masters --starts--> link (one per master) --stream, recorder--> draft --term--> writer --> archive
-//!                       +--snapshot------------------------------------------------------------^
-//! ```
+//! Two state machines decide, and neither does I/O. Their drivers reach threads, clocks and sockets through `os`.
+//!
+//! | Machine | Decides | Driver |
+//! |---|---|---|
+//! | `lease` | When to become the writer | `standby` |
+//! | `term`, with `masters`, `link`, `following`, `refresh` and `commits` | What goes into the draft, and when that is stored | `driver`, `connection` |
 
+mod commits;
+mod connection;
 mod draft;
+mod driver;
 mod findings;
+mod following;
+mod lease;
 mod lineage;
 mod link;
 mod masters;
 pub(crate) mod recorder;
-mod snapshot;
+mod refresh;
 mod source;
 mod standby;
 pub(crate) mod stream;
@@ -20,27 +27,43 @@ mod term;
 #[cfg(test)]
 mod tests;
 mod upkeep;
-mod witness;
 pub(crate) mod writer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, bail};
+use os::mpsc::{Receiver, RecvTimeoutError, channel};
+use os::time::{Duration, Instant};
 use parking_lot::Mutex;
-use stdx::UnixMs;
+use stdx::{MonoMs, UnixMs};
 
 use crate::archive::{Archive, Key};
 use crate::servers::Servers;
-use crate::store::{self, Location};
-use standby::Standby;
-use term::Term;
+use crate::store::{Location, Store};
 
+/// How soon a wait notices a stop.
+const POLL: Duration = Duration::from_millis(50);
 /// The same problem is logged again after this time.
 const REPEAT: Duration = Duration::from_secs(60);
+
+/// A reading of both clocks, in milliseconds.
+#[derive(Clone, Copy, Default)]
+struct Now {
+    mono: MonoMs,
+    unix: i64,
+}
+
+impl Now {
+    fn read() -> Now {
+        Now { mono: MonoMs(os::sys::monotonic_us() / 1000), unix: crate::time::now() }
+    }
+
+    fn since(self, earlier: MonoMs) -> u64 {
+        self.mono.since(earlier)
+    }
+}
 
 /// What a [`Follower`] does.
 #[derive(Clone)]
@@ -57,6 +80,8 @@ pub struct FollowOptions {
     pub interval: Duration,
     /// How much of the stream may wait in memory for the store.
     pub buffer_bytes: usize,
+    /// The name of the follower's host.
+    pub host: String,
 }
 
 impl FollowOptions {
@@ -69,6 +94,7 @@ impl FollowOptions {
             snapshot_every: Duration::from_hours(6),
             interval: Duration::from_secs(3),
             buffer_bytes: 256 << 20,
+            host: writer::host_name(),
         }
     }
 
@@ -76,14 +102,23 @@ impl FollowOptions {
         self.keep.as_millis() as u64
     }
 
-    /// The time between two commits while nothing is written.
-    fn idle_interval(&self) -> Duration {
-        (3 * self.interval).min(Duration::from_secs(30)).max(self.interval)
+    /// Retention works by whole snapshots, so they must not be rarer than it is long.
+    fn snapshot_ms(&self) -> u64 {
+        self.keep_ms().min(self.snapshot_every.as_millis() as u64)
     }
 
-    /// The lease of a writer whose next commit is due after `pause`.
-    fn lease_ms(&self, pause: Duration) -> u64 {
-        (pause + self.interval).as_millis() as u64 + 2000
+    fn interval_ms(&self) -> u64 {
+        self.interval.as_millis() as u64
+    }
+
+    /// The time between two commits while nothing is written.
+    fn idle_interval_ms(&self) -> u64 {
+        (3 * self.interval_ms()).min(30_000).max(self.interval_ms())
+    }
+
+    /// The lease of a writer whose next commit is due after `pause_ms`.
+    fn lease_ms(&self, pause_ms: u64) -> u64 {
+        pause_ms + self.interval_ms() + 2000
     }
 }
 
@@ -115,6 +150,7 @@ pub struct Status {
 }
 
 struct Shared {
+    archive: Archive,
     options: FollowOptions,
     log: Box<dyn Fn(&str) + Send + Sync>,
     is_stopped: AtomicBool,
@@ -153,9 +189,12 @@ impl Shared {
         }
     }
 
-    /// Returns whether that is a change.
-    fn enter(&self, phase: Phase) -> bool {
-        std::mem::replace(&mut self.status.lock().phase, phase) != phase
+    /// Ends early when the follower is stopped.
+    fn sleep(&self, time: Duration) {
+        let until = Instant::now() + time;
+        while Instant::now() < until && !self.is_stopped() {
+            os::thread::sleep(POLL.min(until - Instant::now()));
+        }
     }
 }
 
@@ -163,7 +202,7 @@ impl Shared {
 /// others stand by. Dropping it stops it without waiting.
 pub struct Follower {
     shared: Arc<Shared>,
-    thread: Option<JoinHandle<Result<()>>>,
+    result: Receiver<Result<()>>,
 }
 
 impl Follower {
@@ -171,13 +210,14 @@ impl Follower {
     /// foreign, damaged, under another key, or not accessible with its credentials. `log` gets a line for each event.
     pub fn start(
         servers: Servers,
+        store: Arc<dyn Store>,
         options: FollowOptions,
         log: impl Fn(&str) + Send + Sync + 'static,
     ) -> Result<Follower> {
-        let archive =
-            Archive { store: store::open(&options.location, true)?, key: options.key.clone() };
+        let archive = Archive { store, key: options.key.clone() };
         let (is_stopped, owes_commit, status, logged) = Default::default();
         let shared = Arc::new(Shared {
+            archive,
             options,
             log: Box::new(log),
             is_stopped,
@@ -185,14 +225,15 @@ impl Follower {
             status,
             logged,
         });
-        let own = Arc::clone(&shared);
-        let thread = std::thread::Builder::new().name("backup".into()).spawn(move || {
-            let result = Standby::new(Arc::clone(&own), archive, servers).run();
-            own.status.lock().problem = result.as_ref().err().map(|error| format!("{error:#}"));
-            own.enter(Phase::Ended);
-            result
+        let (own, (done, result)) = (Arc::clone(&shared), channel());
+        os::thread::Builder::new().name("backup".into()).spawn(move || {
+            let result = standby::run(&own, servers);
+            let mut status = own.status.lock();
+            status.problem = result.as_ref().err().map(|error| format!("{error:#}"));
+            status.phase = Phase::Ended;
+            _ = done.send(result);
         })?;
-        Ok(Follower { shared, thread: Some(thread) })
+        Ok(Follower { shared, result })
     }
 
     /// Its state now.
@@ -202,23 +243,22 @@ impl Follower {
 
     /// Commits what it has, lets a standby take over at once, and waits for its threads. The error says why it had
     /// ended, or why the last commit failed.
-    pub fn stop(mut self) -> Result<()> {
-        self.shared.is_stopped.store(true, Relaxed);
-        let joined = self.thread.take().map_or(Ok(Ok(())), JoinHandle::join);
-        joined.map_err(|_| anyhow!("the follower has panicked"))?
+    pub fn stop(self) -> Result<()> {
+        self.stop_within(Duration::MAX)
     }
 
     /// Like [`Follower::stop`], for a process that is about to exit: after `limit` it waits only for the last commit.
     pub fn stop_within(self, limit: Duration) -> Result<()> {
         self.shared.is_stopped.store(true, Relaxed);
         let began = Instant::now();
-        while self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
-            if began.elapsed() >= limit && !self.shared.owes_commit.load(Relaxed) {
-                return Ok(());
+        while began.elapsed() < limit || self.shared.owes_commit.load(Relaxed) {
+            match self.result.recv_timeout(POLL) {
+                Ok(result) => return result,
+                Err(RecvTimeoutError::Disconnected) => bail!("the follower has panicked"),
+                Err(RecvTimeoutError::Timeout) => {}
             }
-            std::thread::sleep(Duration::from_millis(10));
         }
-        self.stop()
+        Ok(())
     }
 }
 

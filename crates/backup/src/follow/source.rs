@@ -6,15 +6,19 @@
 use std::io::{ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use group::wire::{PORT_FIELD, Request, Rotation};
 use net::Stream;
+use os::time::{Duration, Instant};
 use resp::Value;
-use topology::{Address, ClusterNode, Failure, Info, Link, Master, Member, Options, items, text};
+use topology::{Address, ClusterNode, Failure, Info, Link, Master, Member, items, text};
 
 use super::recorder::{Clock, Sample};
+use super::term;
 use crate::archive::{Ranges, Slots, merged};
+use crate::machine;
+use crate::servers::Access;
 
 /// The longest silence of a master that prepares or sends a snapshot.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,38 +33,42 @@ pub struct Facts {
 }
 
 /// The answer to PSYNC.
-pub enum Synced {
-    Continue { replid: String },
-    Full { replid: String, offset: u64 },
+pub struct Synced {
+    pub replid: String,
+    /// The offset of the snapshot that follows; `None` if the stream continues.
+    pub snapshot_at: Option<u64>,
+}
+
+/// What a follower tells a Redoubt master of the archive. The first report starts the time marks.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Report {
+    pub newest: Option<i64>,
+}
+
+impl Report {
+    pub fn of(cx: &term::Context) -> Report {
+        Report { newest: cx.newest }
+    }
 }
 
 pub struct Source {
-    pub master: Master,
-    options: Options,
+    master: Master,
+    access: Access,
     control: Link,
     /// The master knows backup followers.
     is_aware: bool,
-    /// See [`Source::choose_donor`].
-    donor: Option<Address>,
+    reported: Option<Report>,
     clock: Clock,
     started: Instant,
 }
 
 impl Source {
-    pub fn open(master: &Master, options: &Options) -> Result<Source> {
-        let mut control = master.open(options)?;
+    pub fn open(master: Master, access: Access) -> Result<Source> {
+        let mut control = master.open(&access())?;
         let is_aware = master.report.info.has("redoubt_version")
             && control.client.call(&["REPLCONF", "backup-follower", "1"])?.as_str() == Some("OK");
-        let (master, options) = (master.clone(), options.clone());
-        Ok(Source {
-            master,
-            options,
-            control,
-            is_aware,
-            donor: None,
-            clock: Clock::default(),
-            started: Instant::now(),
-        })
+        let (clock, started) = (Clock::default(), Instant::now());
+        Ok(Source { master, access, control, is_aware, reported: None, clock, started })
     }
 
     fn elapsed_us(&self) -> i64 {
@@ -107,16 +115,20 @@ impl Source {
         self.ask()?.context("it is busy with a script")
     }
 
-    /// Tells the master the newest restorable point. The first report starts the time marks.
-    pub fn report(&mut self, newest: Option<i64>) -> Result<()> {
-        if self.is_aware {
-            self.control.require(&[
-                "REPLCONF",
-                "backup-point",
-                &newest.unwrap_or(0).to_string(),
-            ])?;
+    /// Sends a report, unless the master has it.
+    pub fn report(&mut self, _: &Info, report: Report) -> Result<()> {
+        if !self.is_aware || self.reported.replace(report.clone()).as_ref() == Some(&report) {
+            return Ok(());
         }
+        let point = report.newest.unwrap_or(0).to_string();
+        self.control.require(&["REPLCONF", "backup-point", &point])?;
         Ok(())
+    }
+
+    /// The changes of passwords that the master's machine knows.
+    pub fn rotations(&self) -> Result<Vec<Rotation>> {
+        let roster = machine::ask(&self.master, &(self.access)(), &Request::Status)?;
+        Ok(roster.rotations.all().cloned().collect())
     }
 
     /// The replica to read from, if the master itself would count the follower towards `min-replicas-to-write`.
@@ -130,35 +142,20 @@ impl Source {
         Ok(Some(replica.context(why)?.address))
     }
 
-    /// If the master's backlog does not serve and that of one of its replicas does, PSYNC goes to that replica. Returns its INFO.
-    pub fn choose_donor(&mut self, master: &Info, serves: impl Fn(&Info) -> bool) -> Option<Info> {
-        if serves(master) {
-            return None;
-        }
-        let ask = |address: Address| {
-            let mut link = Link::open(&Member::seed(address.clone()), &self.options).ok()?;
-            let info = Info::parse(&text(&link.require(&["INFO", "replication"]).ok()?));
-            (info.get("master_replid") == master.get("master_replid") && serves(&info))
-                .then_some((address, info))
+    /// The INFO of the other machines in the master's replica set. A replica that merely announces an address must not get the login.
+    pub fn ask_machines(&self) -> Vec<Option<(Address, Info)>> {
+        let options = (self.access)();
+        let Ok(card) = machine::card(&self.master, &options, &Request::Status) else {
+            return Vec::from_iter(self.master.report.info.has(PORT_FIELD).then_some(None));
         };
-        let (address, info) = self.machines().into_iter().find_map(ask)?;
-        self.donor = Some(address);
-        Some(info)
-    }
-
-    /// The data ports of the master's replica set. A replica that merely announces an address must not get the login.
-    fn machines(&self) -> Vec<Address> {
-        let Ok(card) =
-            crate::machine::card(&self.master, &self.options, &group::wire::Request::Status)
-        else {
-            return Vec::new();
-        };
-        let others = card
-            .roster
-            .iter()
-            .flat_map(|roster| roster.active())
-            .filter(|it| it.id != card.me.id && it.shard() == card.me.shard());
-        others.map(|it| Address::new(&it.host, it.data_port)).collect()
+        let others = (card.roster.iter().flat_map(|roster| roster.active()))
+            .filter(|it| it.id != card.me.id && it.shard() == card.me.shard())
+            .filter(|it| it.place.is_none() || it.shard().is_some());
+        topology::ask_all(&Vec::from_iter(others), |it| {
+            let address = Address::new(&it.host, it.data_port);
+            let mut link = Link::open(&Member::seed(address.clone()), &options).ok()?;
+            Some((address, Info::parse(&text(&link.require(&["INFO", "replication"]).ok()?))))
+        })
     }
 
     /// Sends PSYNC on a new connection: from a place in a history, or for a snapshot and, unless `is_rdb_only`, the
@@ -166,13 +163,14 @@ impl Source {
     pub fn psync(
         &mut self,
         info: &Info,
-        from: Option<(&str, u64)>,
+        from: Option<(String, u64)>,
+        donor: Option<Address>,
         is_rdb_only: bool,
         cancel: &Arc<AtomicBool>,
     ) -> Result<(Stream, Synced)> {
-        let mut link = match self.stand_in(info)?.or(self.donor.clone()) {
-            Some(replica) => Link::open(&Member::seed(replica), &self.options)?,
-            None => self.master.open(&self.options)?,
+        let mut link = match self.stand_in(info)?.or(donor) {
+            Some(replica) => Link::open(&Member::seed(replica), &(self.access)())?,
+            None => self.master.open(&(self.access)())?,
         };
         if self.is_aware {
             link.require(&["REPLCONF", "backup-follower", "1"])?;
@@ -200,20 +198,19 @@ impl Source {
             // Without it, the stream that follows is left unread.
             link.optional(&["REPLCONF", "rdb-only", "1"])?;
         }
-        let (replid, next) = from.map_or(("?", -1), |(replid, offset)| (replid, offset as i64 + 1));
+        let (replid, next) =
+            from.as_ref().map_or(("?", -1), |(replid, offset)| (replid, *offset as i64 + 1));
         link.client.send(&["PSYNC", replid, &next.to_string()])?;
         let mut stream = link.client.into_stream();
         stream.set_timeout(SYNC_TIMEOUT);
         stream.cancel_reads_on(Arc::clone(cancel));
         let line = read_line(&mut stream)?;
-        let synced = match line.split(' ').collect::<Vec<_>>()[..] {
-            ["+CONTINUE", replid] if from.is_some() => Synced::Continue { replid: replid.into() },
-            ["+FULLRESYNC", replid, offset] => {
-                Synced::Full { replid: replid.into(), offset: offset.parse()? }
-            }
+        let (replid, snapshot_at) = match line.split(' ').collect::<Vec<_>>()[..] {
+            ["+CONTINUE", replid] if from.is_some() => (replid.into(), None),
+            ["+FULLRESYNC", replid, offset] => (replid.into(), Some(offset.parse()?)),
             _ => bail!("it answers PSYNC with {}", topology::printable(&line)),
         };
-        Ok((stream, synced))
+        Ok((stream, Synced { replid, snapshot_at }))
     }
 
     fn has_sentinels(&mut self) -> Result<bool> {

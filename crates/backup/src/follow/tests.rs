@@ -8,12 +8,30 @@ use super::*;
 use crate::archive::{Chain, Id, Index, Name, Record, Snapshot, Writer};
 
 /// Commands separated by semicolons.
-fn resp(script: &str) -> Vec<u8> {
+pub fn resp(script: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     for command in script.split(';') {
         resp::encode_command(&mut bytes, &command.split_whitespace().collect::<Vec<_>>());
     }
     bytes
+}
+
+pub fn at(ms: u64) -> Now {
+    Now { mono: MonoMs(ms), unix: 1_000_000 + ms as i64 }
+}
+
+pub fn options() -> FollowOptions {
+    FollowOptions { buffer_bytes: 1000, ..FollowOptions::new("archive".parse().unwrap()) }
+}
+
+/// A group whose master has this run ID.
+pub fn layout(run_id: &str) -> crate::servers::Layout {
+    let info = topology::Info::parse(&format!("run_id:{run_id}\r\n"));
+    let (address, report) =
+        (topology::Address::new("host", 1), topology::Report { info, ..Default::default() });
+    let master = topology::Master { address, name: "group".into(), slots: Vec::new(), report };
+    let identity = crate::archive::Identity { group: Some("id".into()), ..Default::default() };
+    crate::servers::Layout { masters: vec![master], identity, awaits_id: false }
 }
 
 #[derive(Default)]
@@ -137,7 +155,7 @@ fn the_clock_trusts_short_round_trips_until_they_are_contradicted() {
 
 fn archive(directory: &tempfile::TempDir) -> Archive {
     let location = Location::Directory(directory.path().into());
-    Archive { store: store::open(&location, false).unwrap(), key: None }
+    Archive { store: crate::store::open(&location, false).unwrap(), key: None }
 }
 
 #[test]

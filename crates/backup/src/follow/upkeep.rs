@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 
+use super::writer::GENERATIONS_KEPT;
 use crate::archive::{Archive, Id, Index, Name};
 use crate::store::Listed;
 
@@ -92,12 +93,15 @@ impl Sweep {
                     Some(chain) => number < chain.first_segment() || chain.segment(number) != name,
                 }
             }
-            Some(Name::Index(_)) | None => false,
+            Some(Name::Index(number)) => {
+                self.index.generation.saturating_sub(number) >= GENERATIONS_KEPT as u64
+            }
+            None => false,
         }
     }
 
     pub fn run(&self, archive: &Archive) -> Result<()> {
-        for directory in ["snapshots", "log"] {
+        for directory in ["snapshots", "log", "index"] {
             let names = archive.store.list(directory, None)?.into_iter().map(|found| found.name);
             archive
                 .store

@@ -6,23 +6,24 @@
 
 use anyhow::{Result, ensure};
 
-use crate::archive::{Archive, Index, Name, Writer};
+use crate::archive::{Archive, Index, Name};
 use crate::refusal;
 
 /// Generations that are kept, for readers that have just listed them.
-const GENERATIONS_KEPT: usize = 3;
+pub const GENERATIONS_KEPT: usize = 3;
+/// How many generations back a commit lists. A sweep deletes any that are older.
+const GENERATIONS_LISTED: u64 = 10;
 
 pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Whether a follower that starts need not wait for this writer's lease to run out.
-pub fn is_gone(writer: &Writer) -> bool {
-    let pid = i32::try_from(writer.pid).ok().and_then(rustix::process::Pid::from_raw);
+/// Whether the follower with this process ID on this host has ended.
+pub fn has_ended(pid: u32) -> bool {
     let is_dead = |pid| rustix::process::test_kill_process(pid) == Err(rustix::io::Errno::SRCH);
     // In a container, a restarted follower has its predecessor's PID.
-    let was_here = writer.pid == std::process::id() || pid.is_some_and(is_dead);
-    (writer.host == host_name() && was_here) || !writer.is_running(crate::time::now())
+    pid == os::process::id()
+        || i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw).is_some_and(is_dead)
 }
 
 /// Writes `index` as the generation after its own, and updates that number. False if another follower has taken over.
@@ -31,7 +32,8 @@ pub fn commit(archive: &Archive, index: &mut Index) -> Result<bool> {
         let mut next = Index { generation: index.generation + 1, ..index.clone() };
         next.writer.time = crate::time::now();
         if archive.create_index(&next)?
-            && let mut all = archive.generations()?
+            && let mut all =
+                archive.generations(next.generation.saturating_sub(GENERATIONS_LISTED))?
             && all.last() <= Some(&next.generation)
         {
             *index = next;
@@ -42,7 +44,7 @@ pub fn commit(archive: &Archive, index: &mut Index) -> Result<bool> {
             return Ok(true);
         }
         // An earlier attempt may have succeeded although its answer was lost, or a series was deleted.
-        match archive.find_index()? {
+        match archive.find_index(index.generation)? {
             Some(newest) if newest.writer.token == index.writer.token => {
                 ensure!(newest.generation >= next.generation, "the store's listing is stale");
                 (index.generation, index.earlier) = (newest.generation, newest.earlier);
@@ -54,7 +56,9 @@ pub fn commit(archive: &Archive, index: &mut Index) -> Result<bool> {
 
 /// Refuses a store that would let two followers create the same generation.
 pub fn check_conditional_writes(archive: &Archive, index: &Index) -> Result<()> {
-    if archive.create_index(index)? && archive.generations()?.last() == Some(&index.generation) {
+    if archive.create_index(index)?
+        && archive.generations(index.generation)?.last() == Some(&index.generation)
+    {
         let location = archive.store.location();
         return Err(refusal(format!(
             "{location} ignores conditional writes (If-None-Match), so two followers could damage the archive"
