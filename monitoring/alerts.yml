@@ -152,6 +152,12 @@ groups:
         annotations:
           summary: "The backup of {{ $labels.instance }} has no recent restorable point. The follower's log says why."
 
+      - alert: RedoubtBackupGap
+        expr: (redoubt_backup_last_gap_age_seconds >= 0) < 3600 and on (instance) redoubt_master == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup of {{ $labels.instance }} has a new gap, whose moments cannot be restored."
+
       - alert: RedoubtUsersDiffer
         expr: max by (shard) (redoubt_users_digest{shard!=""}) != min by (shard) (redoubt_users_digest)
         for: 15m

@@ -31,6 +31,8 @@ REPLICATED = ("three", "shards")
 EDITED = {
     # An old master lasts only behind a partition that spares Prometheus.
     "SplitBrain": (REPLICATED, {"redoubt_master": [1] * MINUTES}),
+    # A real gap would fire for an hour. test_backup_gaps.py makes one.
+    "BackupGap": (SHAPES, {"redoubt_master": [1] * MINUTES, "redoubt_backup_last_gap_age_seconds": [5] * MINUTES}),
     # The group replicates its users.
     "UsersDiffer": (REPLICATED, {"redoubt_users_digest": [1] * MINUTES}),
     # A single machine is in these states only while it loads or stops.

@@ -38,6 +38,7 @@ FAULTS = {
     "ClusterDown": {"redis_cluster_state": (1, 0)},
     "PersistenceFailing": {"redis_rdb_last_bgsave_status": (1, 1), "redis_aof_last_write_status": (1, 0)},
     "BackupStale": {MASTER: (1, 1), 'redoubt_backup_age_seconds{instance="a"}': (3, "3+60")},
+    "BackupGap": {MASTER: (1, 1), 'redoubt_backup_last_gap_age_seconds{instance="a"}': (-1, "3+60")},
     "UsersDiffer": {f'redoubt_users_digest{{shard="s",instance="{n}"}}': (5, 5 + n) for n in (0, 1)},
     "SettingsDiffer": {f'redoubt_settings_digest{{shard="s",instance="{n}"}}': (5, 5 + n) for n in (0, 1)},
     "ChangesUnsaved": {"redoubt_users_unsaved": (0, 0), "redoubt_settings_unsaved": (0, 2)},

@@ -103,10 +103,15 @@ fn list_points(index: &Index, damaged: &[(i64, i64)], now: i64) {
     let row = |kind, from, to| {
         say!("{kind:<10}{}  to  {}  {}", show(from), show(to), show_length(to - from))
     };
-    let mut last = None;
+    let mut gaps = index.gaps().into_iter().peekable();
     for span in index.spans() {
-        if let Some(end) = last.replace(span.to).filter(|end| end + 1 < span.from) {
-            row("gap", end + 1, span.from - 1);
+        while let Some(gap) = gaps.next_if(|gap| gap.to < span.to) {
+            match gap.from <= gap.to {
+                true => row("gap", gap.from, gap.to),
+                false => {
+                    say!("gap       {}  to  {}  a clock was set back", show(gap.from), show(gap.to))
+                }
+            }
         }
         for (kind, from, to) in rows(span, damaged) {
             row(kind, from, to);
@@ -146,6 +151,7 @@ fn series_json(index: &Index) -> serde_json::Value {
         "cluster": index.source.is_cluster,
         "newest": index.newest(),
         "spans": index.spans(),
+        "gaps": index.gaps(),
         "flushes": flushes.collect::<Vec<_>>(),
         "snapshots": snapshots.collect::<Vec<_>>(),
     })
@@ -188,6 +194,9 @@ pub fn verify(archive: &Archive) -> Result<()> {
                 }
             }
         }
+    }
+    for gap in index.each_series().iter().flat_map(Index::gaps) {
+        say!("gap      {} to {}", show(gap.from), show(gap.to));
     }
     ensure!(
         failures == 0,

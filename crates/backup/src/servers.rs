@@ -39,6 +39,11 @@ impl Layout {
     }
 }
 
+/// Whether a server runs this release of Redoubt, or a later one.
+pub fn has_version(info: &topology::Info, version: [u32; 2]) -> bool {
+    info.get("redoubt_version").split('.').map(|it| it.parse().unwrap_or(0)).ge(version)
+}
+
 /// The IDs of a member and of those that it lists.
 fn ids(report: &Report) -> impl Iterator<Item = &str> {
     let own = ["run_id", "master_replid", "master_replid2", "redoubt_group_id"];

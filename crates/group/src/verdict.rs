@@ -18,8 +18,8 @@ mod status;
 mod tests;
 
 pub use blocked::{why_blocked, why_set_is_blocked};
-pub use data::difference_remedy;
 pub use data::restore_advice;
+pub use data::{describe_backup_gaps, difference_remedy};
 pub(crate) use machine::CLOCK_SECS;
 pub use machine::{is_impaired, with_disk_error};
 pub use notes::old_secrets;

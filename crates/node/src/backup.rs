@@ -5,6 +5,12 @@ use resp::info::Fields;
 use stdx::UnixMs;
 
 impl Node {
+    /// See [`replication::Log::backup_status`].
+    pub fn backup_status(&self) -> Option<replication::BackupStatus> {
+        let now = self.now();
+        self.log.backup_status(now.unix(), now.mono())
+    }
+
     /// Makes INFO report a configured backup before any follower has. A full sync undoes that, so call it periodically.
     pub fn expect_backup(&self) {
         self.log.expect_backup();
@@ -27,11 +33,13 @@ pub(crate) fn mark_removal(node: &Node) {
 }
 
 /// Adds the fields of INFO replication. A group without a continuous backup has none.
-pub(crate) fn info(node: &Node, now: UnixMs, out: &mut Fields) {
-    if let Some(point) = node.log.backup_point() {
-        let age = if point.0 == 0 { -1 } else { (now.0 - point.0).max(0) / 1000 };
+pub(crate) fn info(node: &Node, out: &mut Fields) {
+    if let Some(status) = node.backup_status() {
+        let age = |secs: Option<u64>| secs.map_or(-1, |secs| secs as i64);
         out.add("backup_followers", node.repl().master().follower_count());
-        out.add("backup_newest_time", point.secs());
-        out.add("backup_age_seconds", age);
+        out.add("backup_newest_time", status.point.secs());
+        out.add("backup_age_seconds", age(status.age_secs));
+        out.add("backup_gaps", status.gaps);
+        out.add("backup_last_gap_age_seconds", age(status.gap_age_secs));
     }
 }

@@ -307,7 +307,7 @@ fn replication(src: &Source<'_>, out: &mut Fields) {
     *out = node.ha().info(src.now.mono(), view.as_deref());
     node.group_settings_info(out);
     node.replay.info(out);
-    crate::backup::info(node, src.now.unix(), out);
+    crate::backup::info(node, out);
     if !own.is_empty() {
         // Sentinels of our kind read it; others read past it.
         out.add("announced_views", own.to_string());

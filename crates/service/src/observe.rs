@@ -134,7 +134,7 @@ pub fn silent_ports(failing: &[(Id, u16, u64)], for_ms: u64) -> BTreeSet<(Id, u1
 
 fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
-    let (settings, backup) = (node.shared_settings(), node.log().backup_point());
+    let (settings, backup) = (node.shared_settings(), node.backup_status());
     let (config, budget) = (&settings.config, settings.memory);
     let data_bytes = node.host().used_memory().saturating_sub(node.log().stats().histlen);
     let limits = [budget.data, budget.hard.saturating_sub(budget.reserve())];
@@ -163,8 +163,9 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
             .collect(),
         voters: record.map_or(0, |it| it.voters.len().max(it.next_voters.len())),
         loss: record.filter(|it| it.loss_epoch > 0).map(|it| [it.ballot.generation, it.loss_epoch]),
-        backup_age: backup.map(|point| crate::unix_ms().saturating_sub(point.0 as u64) / 1000),
-        is_backup_empty: backup.is_some_and(|point| point.0 == 0),
+        backup_age: backup.and_then(|it| it.age_secs),
+        is_backup_empty: backup.is_some_and(|it| it.age_secs.is_none()),
+        backup_gaps: backup.map_or(0, |it| it.gaps),
         ..Vitals::default()
     }
 }

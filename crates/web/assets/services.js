@@ -36,13 +36,14 @@ function routerPanel({ routers }, title) {
  */
 function backupItem(state, group) {
   const node = [group.master, ...group.nodes].map((address) => state.members[address]).find((member) => !trouble(member));
-  const { backup_age_seconds, backup_newest_time, backup_followers, role } = node?.info ?? {};
+  const { backup_age_seconds, backup_newest_time, backup_followers, backup_gaps, role } = node?.info ?? {};
   if (!backup_age_seconds) return item(group.name, badge("", node ? "none" : "unknown"), "");
   const [age, followers] = [Number(backup_age_seconds), Number(backup_followers)];
   const isOrphaned = role === "master" && !followers;
   const tone = age < 0 || age > STALE_SECONDS || isOrphaned ? "warn" : "good";
   const notes = [
     age >= 0 && `Restorable up to ${dateTime(1000 * Number(backup_newest_time))}`,
+    Number(backup_gaps) > 0 && plural(Number(backup_gaps), "gap"),
     role === "master" && (isOrphaned ? "No follower is connected" : plural(followers, "follower")),
   ];
   return item(group.name, badge(tone, age < 0 ? "no point yet" : `${duration(1000 * age)} old`), notes.filter(Boolean).join(" · "));

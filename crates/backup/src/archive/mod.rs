@@ -24,6 +24,7 @@ pub use flushes::FlushEvent;
 #[cfg(test)]
 pub use index::Writer;
 pub use index::{Id, Index, Name};
+pub use order::Gap;
 pub use record::Record;
 pub use series::{ADDRESS, Identity};
 pub use timeline::{Part, Point, Span, has as has_slot};

@@ -6,8 +6,19 @@
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 
+use serde::Serialize;
+
 use super::chain::{Chain, SETBACK_MS, Snapshot};
 use super::index::{Id, Index};
+
+/// A part of the history that no point covers, both ends included. If a clock was set back meanwhile, it ends before it begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Gap {
+    /// Its first millisecond.
+    pub from: i64,
+    /// Its last one.
+    pub to: i64,
+}
 
 impl Chain {
     /// The offsets between two setbacks in which the clock last showed `time`.
@@ -59,6 +70,21 @@ impl Index {
                     later.idle_ms < chain.idle_ms && last.slots.overlaps(&first.slots)
                 })
         })
+    }
+
+    /// The gaps between the oldest point and the newest, by their ends.
+    pub fn gaps(&self) -> Vec<Gap> {
+        let (spans, newest) = (self.spans(), self.newest());
+        let between = spans.windows(2).map(|it| Gap { from: it[0].to + 1, to: it[1].from - 1 });
+        let hidden = self.chains.iter().filter_map(|chain| {
+            let next = self.backdated_successors(chain).next()?;
+            Some(Gap { from: chain.end() + 1, to: next.start() - 1 })
+        });
+        let between = between.filter(|gap| gap.from <= gap.to && Some(gap.to) < newest);
+        let mut gaps = Vec::from_iter(between.chain(hidden));
+        gaps.sort_by_key(|gap| gap.to);
+        gaps.dedup_by_key(|gap| gap.to);
+        gaps
     }
 
     /// Whether a chain's end only looks newer than that of a successor.

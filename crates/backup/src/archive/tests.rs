@@ -48,7 +48,7 @@ fn gaps_and_inexact_spans() {
         spans(&index),
         [(100, 200, true), (300, 309, true), (310, 330, false), (331, 400, true)]
     );
-    assert_eq!(index.newest(), Some(400));
+    assert_eq!((index.newest(), index.gaps()), (Some(400), vec![Gap { from: 201, to: 299 }]));
     assert!([99, 201, 299, 401].iter().all(|&time| index.point(time).is_none()));
 }
 
@@ -285,6 +285,7 @@ fn a_chain_after_a_corrected_clock_is_the_newer_one() {
         index.chains[0].note_flush(flush(HOUR, 70));
         index.chains[1].note_flush(flush(6000, 10));
         assert_eq!(newest(&index), [(1, 9000)].into());
+        assert_eq!(index.gaps(), [Gap { from: 2 * HOUR + 1, to: 4999 }]);
         assert_eq!(Vec::from_iter(index.flushes().iter().map(|it| it.time)), [6000, HOUR]);
         assert_eq!([4000, 6000, HOUR].map(|time| holders(&index, time, 0)[0]), [0, 1, 0]);
         assert_eq!([4000, 6000].map(|time| index.point(time).unwrap().is_repeated), [false, true]);

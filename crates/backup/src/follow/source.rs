@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use group::wire::{PORT_FIELD, Request, Rotation};
 use net::Stream;
 use os::time::{Duration, Instant};
+use replication::BackupGaps;
 use resp::Value;
 use topology::{Address, ClusterNode, Failure, Info, Link, Master, Member, items, text};
 
@@ -42,12 +43,16 @@ pub struct Synced {
 /// What a follower tells a Redoubt master of the archive. The first report starts the time marks.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Report {
-    pub newest: Option<i64>,
+    newest: Option<i64>,
+    gaps: BackupGaps,
 }
 
 impl Report {
     pub fn of(cx: &term::Context) -> Report {
-        Report { newest: cx.newest }
+        let tag = cx.committed.id.get(..8).and_then(|it| u64::from_str_radix(it, 16).ok());
+        let last_end = stdx::UnixMs(cx.gaps.last().map_or(0, |gap| gap.to));
+        let gaps = BackupGaps { archive: tag.unwrap_or(0), count: cx.gaps.len() as u64, last_end };
+        Report { newest: cx.newest, gaps }
     }
 }
 
@@ -116,12 +121,16 @@ impl Source {
     }
 
     /// Sends a report, unless the master has it.
-    pub fn report(&mut self, _: &Info, report: Report) -> Result<()> {
+    pub fn report(&mut self, info: &Info, report: Report) -> Result<()> {
         if !self.is_aware || self.reported.replace(report.clone()).as_ref() == Some(&report) {
             return Ok(());
         }
         let point = report.newest.unwrap_or(0).to_string();
-        self.control.require(&["REPLCONF", "backup-point", &point])?;
+        let mut words = vec!["REPLCONF".into(), "backup-point".into(), point];
+        if crate::servers::has_version(info, [0, 5]) {
+            words.extend(["backup-gaps".into(), report.gaps.to_string()]);
+        }
+        self.control.require(&Vec::from_iter(words.iter().map(String::as_str)))?;
         Ok(())
     }
 

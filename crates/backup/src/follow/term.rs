@@ -21,8 +21,9 @@ use super::draft::Draft;
 use super::link::{Answer, DRAIN_MS, Order};
 use super::masters::Masters;
 use super::{FollowOptions, Now};
-use crate::archive::{Id, Index};
+use crate::archive::{Gap, Id, Index};
 use crate::servers::Layout;
+use crate::time::show;
 
 pub const TICK_MS: u64 = 50;
 /// How long a stopped follower waits for its links before it commits without them. It may soon be killed.
@@ -66,6 +67,7 @@ pub struct Context {
     pub committed: Index,
     /// Its newest point, unless that needs a missing object.
     pub newest: Option<i64>,
+    pub gaps: Vec<Gap>,
     /// Bytes of segments that have left the draft, and are not stored yet.
     pub unstored_bytes: usize,
     /// When each chain's master last told its time.
@@ -94,6 +96,13 @@ impl Context {
     /// Call it when `committed` or the set of missing objects has changed.
     pub fn review(&mut self) {
         self.newest = self.draft.restorable(&self.committed);
+        let known = std::mem::replace(&mut self.gaps, self.committed.gaps());
+        for gap in self.gaps.iter().filter(|gap| !known.contains(gap)) {
+            let (from, to) = (show(gap.from), show(gap.to));
+            let line =
+                format!("No moment from {from} to {to} can be restored: the archive has a gap.");
+            self.outputs.push_back(Output::Log(line));
+        }
         self.clocks.retain(|id, _| self.draft.index.chain(*id).is_some());
         self.outputs.push_back(Output::Newest(self.newest));
     }
@@ -136,6 +145,7 @@ impl Term {
             now,
             draft: Draft::new(index.clone(), options.buffer_bytes),
             options,
+            gaps: index.gaps(),
             committed: index,
             newest: None,
             unstored_bytes: 0,

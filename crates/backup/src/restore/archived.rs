@@ -9,7 +9,7 @@ use super::{Moment, present};
 use crate::archive::{Archive, FlushEvent, Index, Part, Point, Ranges};
 use crate::dataset::{Build, Dataset};
 use crate::report::{say, show_series};
-use crate::servers::{Layout, Servers};
+use crate::servers::{Layout, Servers, has_version};
 use crate::store::Unavailable;
 use crate::time::{self, show};
 
@@ -91,7 +91,7 @@ pub fn rebuild(
     let marks_flushes = source
         .target
         .as_ref()
-        .is_some_and(|it| it.masters.iter().all(|it| marks_flushes(&it.report.info)));
+        .is_some_and(|it| it.masters.iter().all(|it| has_version(&it.report.info, [0, 4])));
     if is_flush && is_cluster && flush.is_none() && !marks_flushes {
         say!(
             "Warning: a FLUSHDB through the router is not recorded as a flush by other servers or before Redoubt 0.4.0; undo that with --until."
@@ -163,10 +163,6 @@ fn warn_of_time(index: &Index, moment: Moment, point: &Point<'_>) {
             "Warning: this time is inexact: the follower was catching up, or slots were moving, or a clock was set."
         );
     }
-}
-
-fn marks_flushes(master: &topology::Info) -> bool {
-    master.get("redoubt_version").split('.').map(|it| it.parse().unwrap_or(0u32)).ge([0, 4])
 }
 
 struct Reader<'a> {

@@ -35,3 +35,10 @@ pub fn finding(group: &Group) -> Option<Finding> {
     };
     Some(Finding { grade, text: format!("{state} {remedy}") })
 }
+
+/// A note on the archive's gaps, unless the machines' verdict has made it already.
+pub fn gaps(group: &Group, found: &[Finding]) -> Option<Finding> {
+    let counts = ages(group).filter_map(|(node, _)| node.field("backup_gaps").parse().ok());
+    let text = ::group::verdict::describe_backup_gaps(counts.max()?)?;
+    found.iter().all(|it| !it.text.contains(&text)).then_some(Finding { grade: Grade::Note, text })
+}

@@ -16,6 +16,7 @@ pub fn findings(group: &Group) -> Vec<Finding> {
     let mut found = Found(super::reported::findings(group));
     found.0.extend(super::sync::findings(group));
     found.0.extend(super::backup::finding(group));
+    found.0.extend(super::backup::gaps(group, &found.0));
     found.0.extend(super::settings::findings(group));
     reachability(group, &mut found);
     masters(group, &mut found);

@@ -44,6 +44,20 @@ pub(super) fn backup(set: ReplicaSet) -> Option<Finding> {
     Some(Finding::warning(Code::Backup, &text))
 }
 
+pub(super) fn backup_gaps(view: &View) -> Option<Finding> {
+    let masters = view.sets().into_iter().filter_map(|set| set.serving()?.health.vitals.as_ref());
+    let text = describe_backup_gaps(masters.map(|vitals| vitals.backup_gaps).max()?)?;
+    Some(Finding::note(Code::BackupGap, &text))
+}
+
+/// What every tool says of so many gaps.
+pub fn describe_backup_gaps(count: u64) -> Option<String> {
+    let gaps = if count == 1 { "a gap".into() } else { format!("{count} gaps") };
+    (count > 0).then(|| {
+        format!("The backup's archive has {gaps}, whose moments cannot be restored. `redoubt backup list` shows the times.")
+    })
+}
+
 pub(super) fn difference(set: ReplicaSet) -> Option<Finding> {
     let remedy = difference_remedy(set)?;
     Some(Finding::failure(Code::Differing, &format!("{} {remedy}", set.verification()?.summary())))

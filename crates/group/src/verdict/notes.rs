@@ -35,6 +35,7 @@ pub(super) fn all(view: &View) -> Vec<Finding> {
     notes.extend(view.cards().filter_map(foreign_file));
     notes.extend(view.cards().filter_map(refused_reload));
     notes.extend(other_servers(view));
+    notes.extend(super::data::backup_gaps(view));
     notes.extend(view.sets().into_iter().filter_map(|set| out_of_memory(set.serving()?)));
     notes
 }

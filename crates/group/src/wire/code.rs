@@ -25,6 +25,7 @@ stdx::word_enum! {
         OlderRelease = "older-release",
         PossibleLoss = "possible-loss",
         Backup = "backup",
+        BackupGap = "backup-gap",
         Certificate = "certificate",
         Clock = "clock",
         Port = "port",

@@ -84,6 +84,8 @@ pub struct Vitals {
     pub backup_age: Option<u64>,
     /// That backup has none at all.
     pub is_backup_empty: bool,
+    /// The gaps in its archive.
+    pub backup_gaps: u64,
     /// The seconds until its TLS certificate expires.
     pub certificate_left: Option<u64>,
     /// Its certificates in force. Releases before 0.5.0 do not tell.

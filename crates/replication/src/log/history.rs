@@ -124,7 +124,7 @@ impl Log {
     pub fn adopt(&self, replid: ReplId, offset: u64, stream_db: u32) {
         self.change(|inner| {
             assert!(inner.following, "only a replica adopts a history");
-            self.marks.note(super::Mark::BackupOff);
+            self.marks.note(inner, super::Mark::BackupOff);
             inner.ids = ReplIds::new(replid);
             inner.active = true;
             inner.reset(offset);

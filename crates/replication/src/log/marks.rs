@@ -1,4 +1,4 @@
-//! What the stream carries for continuous backup: the time of each write, and the age of the backup.
+//! What the stream carries for continuous backup: the time of each write, and the follower's reports on the archive.
 //!
 //! Both travel as the argument of a PING, which every replica accepts and ignores. They begin with a follower's first
 //! report. Replicas learn that report from the stream, so a successor goes on marking before the follower has found it.
@@ -8,13 +8,72 @@
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
-use stdx::UnixMs;
+use stdx::{MonoMs, UnixMs};
 
 use super::{Inner, Log};
 
 /// A clock that is further behind the last mark was set back. Less is the difference between two threads' readings.
 const SET_BACK_MS: i64 = 1000;
 const OFF: i64 = -1;
+
+/// The gaps in an archive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BackupGaps {
+    /// Tells the archives of one group apart.
+    pub archive: u64,
+    /// How many it has.
+    pub count: u64,
+    /// When the last one ended.
+    pub last_end: UnixMs,
+}
+
+impl BackupGaps {
+    /// Reads what `to_string` writes.
+    pub fn parse(text: &[u8]) -> Option<BackupGaps> {
+        let mut numbers = text.splitn(3, |byte| *byte == b',').map(stdx::parse_u64);
+        let (archive, count) = (numbers.next()??, numbers.next()??);
+        Some(BackupGaps { archive, count, last_end: UnixMs(numbers.next()??.try_into().ok()?) })
+    }
+}
+
+impl std::fmt::Display for BackupGaps {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{},{},{}", self.archive, self.count, self.last_end.0.max(0))
+    }
+}
+
+/// What a node knows of its continuous backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// The newest restorable point; 0 while there is none.
+    pub point: UnixMs,
+    /// The age of that point, if there is one.
+    pub age_secs: Option<u64>,
+    /// The number of gaps.
+    pub gaps: u64,
+    /// The time since the last gap ended, if there is one.
+    pub gap_age_secs: Option<u64>,
+}
+
+/// The age of a reported time. A clock that is set back does not make it younger.
+#[derive(Debug, Default)]
+struct Age(Option<(UnixMs, MonoMs)>);
+
+impl Age {
+    fn secs(&mut self, time: UnixMs, (unix, mono): (UnixMs, MonoMs)) -> u64 {
+        self.0.take_if(|seen| seen.0 != time);
+        let unchanged_ms = mono.since(self.0.get_or_insert((time, mono)).1);
+        u64::try_from(unix.0 - time.0).unwrap_or(0).max(unchanged_ms) / 1000
+    }
+}
+
+/// The reports that no write has to read.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    gaps: BackupGaps,
+    point_age: Age,
+    gap_age: Age,
+}
 
 /// The argument of a PING in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +82,8 @@ pub enum Mark {
     Time(UnixMs),
     /// The backup's newest restorable point; 0 while it has none.
     BackupPoint(UnixMs),
+    /// The gaps in its archive.
+    Gaps(BackupGaps),
     /// Backups have ended, and no further time marks follow.
     BackupOff,
 }
@@ -34,16 +95,27 @@ impl Mark {
         if let Some(text) = word.strip_prefix(b"redoubt-time:") {
             return time(text).map(Mark::Time);
         }
+        if let Some(text) = word.strip_prefix(b"redoubt-gaps:") {
+            return BackupGaps::parse(text).map(Mark::Gaps);
+        }
         match word.strip_prefix(b"redoubt-backup:")? {
             b"off" => Some(Mark::BackupOff),
             text => time(text).map(Mark::BackupPoint),
         }
     }
 
+    /// The mark in the bytes of one command from the master.
+    #[inline]
+    pub(super) fn of_command(command: &[u8]) -> Option<Mark> {
+        let rest = command.strip_prefix(b"*2\r\n$4\r\nping\r\n$")?;
+        Mark::parse(rest.trim_ascii_end().splitn(2, |&byte| byte == b'\n').nth(1)?)
+    }
+
     fn word(self) -> String {
         match self {
             Mark::Time(time) => format!("redoubt-time:{}", time.0),
             Mark::BackupPoint(time) => format!("redoubt-backup:{}", time.0),
+            Mark::Gaps(gaps) => format!("redoubt-gaps:{gaps}"),
             Mark::BackupOff => "redoubt-backup:off".into(),
         }
     }
@@ -64,21 +136,27 @@ impl Default for Marks {
 }
 
 impl Marks {
-    /// Takes note of a report among the bytes of one command from the master.
-    #[inline]
-    pub(super) fn observe(&self, command: &[u8]) {
-        if let Some(rest) = command.strip_prefix(b"*2\r\n$4\r\nping\r\n$") {
-            let word = rest.trim_ascii_end().rsplit(|&byte| byte == b'\n').next();
-            word.and_then(Mark::parse).into_iter().for_each(|mark| self.note(mark));
-        }
-    }
-
-    pub(super) fn note(&self, mark: Mark) {
+    /// False if the replicas need not hear of it.
+    pub(super) fn note(&self, inner: &mut Inner, mark: Mark) -> bool {
         match mark {
             Mark::Time(_) => {}
             Mark::BackupPoint(time) => self.point.store(time.0, Relaxed),
-            Mark::BackupOff => self.point.store(OFF, Relaxed),
+            Mark::Gaps(gaps) => {
+                // A second archive must not hide the gaps of the first.
+                let known = &mut inner.backup.gaps;
+                let is_news = match gaps.archive == known.archive {
+                    true => gaps.count.max(known.count) > 0,
+                    false => gaps.last_end > known.last_end,
+                };
+                *known = if is_news { gaps } else { *known };
+                return is_news;
+            }
+            Mark::BackupOff => {
+                self.point.store(OFF, Relaxed);
+                inner.backup.gaps = BackupGaps::default();
+            }
         }
+        true
     }
 }
 
@@ -98,6 +176,20 @@ impl Log {
     #[inline]
     pub fn backup_point(&self) -> Option<UnixMs> {
         Some(self.marks.point.load(Relaxed)).filter(|point| *point != OFF).map(UnixMs)
+    }
+
+    /// `None` without a continuous backup. Call it every second or so, because an age also counts from its first reading.
+    pub fn backup_status(&self, unix: UnixMs, mono: MonoMs) -> Option<BackupStatus> {
+        let (point, mut inner) = (self.backup_point()?, self.lock_to_read());
+        let Reports { gaps, point_age, gap_age, .. } = &mut inner.backup;
+        let status = BackupStatus {
+            point,
+            age_secs: (point.0 > 0).then(|| point_age.secs(point, (unix, mono))),
+            gaps: gaps.count,
+            gap_age_secs: (gaps.count > 0).then(|| gap_age.secs(gaps.last_end, (unix, mono))),
+        };
+        super::let_go(inner);
+        Some(status)
     }
 
     /// A backup is configured: until a follower reports, it counts as one without a restorable point.
@@ -127,8 +219,7 @@ impl Log {
     /// Takes a follower's report, and puts it on the stream if `is_passed_on`.
     pub(crate) fn report_backup(&self, report: Mark, is_passed_on: bool) {
         let mut inner = self.lock();
-        self.marks.note(report);
-        if is_passed_on {
+        if self.marks.note(&mut inner, report) && is_passed_on {
             inner.push_mark(report);
         }
         self.finish_append(inner);
@@ -168,6 +259,27 @@ mod tests {
         assert_eq!(marked, [true, false, false, true, true, false]);
         log.report_backup(Mark::BackupOff, true);
         assert!(!log.wants_time_mark(UnixMs(9000)));
+    }
+
+    #[test]
+    fn a_point_from_a_clock_that_was_ahead_ages_too() {
+        let log = log();
+        log.report_backup(Mark::BackupPoint(UnixMs(900_000)), false);
+        let age = |(unix, mono)| log.backup_status(UnixMs(unix), MonoMs(mono))?.age_secs;
+        assert_eq!([(902_000, 0), (5000, 70_000)].map(age), [Some(2), Some(70)]);
+    }
+
+    #[test]
+    fn only_its_own_archive_ends_the_report_of_a_gap() {
+        let log = log();
+        log.follow();
+        log.expect_backup();
+        let counts = [(1, 2, 500), (2, 0, 0), (1, 0, 0)].map(|(archive, count, end)| {
+            let gaps = BackupGaps { archive, count, last_end: UnixMs(end) };
+            log.append_applied(&mut ping(Mark::Gaps(gaps)), 0, 0, &[]);
+            log.backup_status(UnixMs(0), MonoMs(0)).unwrap().gaps
+        });
+        assert_eq!(counts, [2, 2, 0]);
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub use bookmark::Bookmark;
 pub use cursor::{Cursor, CursorLost, CursorWatch};
 pub use file::{AppliedPart, FileBatch, FileCut, FilePiece, HistoryMark};
 pub use history::PartialRefusal;
-pub use marks::Mark;
+pub use marks::{BackupGaps, BackupStatus, Mark};
 pub use record::{AppendRecord, Origin, Part, Targets};
 pub use store::Chunk;
 
@@ -184,6 +184,7 @@ struct Inner {
     restored_db: Option<u32>,
     file: FileLane,
     traffic: Traffic,
+    backup: marks::Reports,
     /// The stream offset that belongs to `Log::synced`.
     synced_offset: u64,
     /// See [`Log::offset_in_file`].
@@ -208,6 +209,7 @@ impl Log {
             restored_db: None,
             file: FileLane::default(),
             traffic: Traffic::default(),
+            backup: marks::Reports::default(),
             synced_offset: 0,
             offset_in_file: 0,
         };
@@ -339,7 +341,8 @@ impl Log {
         if !inner.following || !inner.active || self.tenure() != tenure {
             return;
         }
-        self.marks.observe(bytes);
+        let mark = Mark::of_command(bytes);
+        mark.inspect(|mark| _ = self.marks.note(&mut inner, *mark));
         inner.copy(large.as_deref().unwrap_or(bytes), large.as_ref(), selected_db, applied);
         self.finish_append(inner);
     }

@@ -7,7 +7,7 @@ use stdx::{MonoMs, UnixMs, ViewAddrs, parse_i64};
 
 use super::{BESIDE, MasterSide, RDB_CAPA, RdbFilter, SEEN_AT_GATEWAY, State, Streaming};
 use crate::event::ConnId;
-use crate::log::Mark;
+use crate::log::{BackupGaps, Mark};
 use crate::master::MasterOutput;
 
 /// Longest announced address (`NET_HOST_STR_LEN` with its closing zero).
@@ -90,6 +90,8 @@ impl MasterSide {
             }
         } else if is("backup-point") {
             self.replconf_backup_point(value)?;
+        } else if is("backup-gaps") {
+            self.report_backup(Mark::Gaps(BackupGaps::parse(value).ok_or(b"ERR syntax error")?));
         } else if is("rdb-only") {
             conn.rdb_only = flag(value)?;
         } else if is("rdb-filter-only") {
@@ -109,11 +111,14 @@ impl MasterSide {
             let was_on = self.log.backup_point().is_some();
             self.log.report_backup(Mark::BackupOff, was_on);
         } else {
-            // The log of a master without replicas stays as it is: the empty-master guard reads its offset.
-            let is_passed_on = self.replica_count() > 0 && !self.end_stands_still();
-            self.log.report_backup(Mark::BackupPoint(UnixMs(integer(value)?.max(0))), is_passed_on);
+            self.report_backup(Mark::BackupPoint(UnixMs(integer(value)?.max(0))));
         }
         Ok(())
+    }
+
+    fn report_backup(&self, report: Mark) {
+        // The log of a master without replicas stays as it is: the empty-master guard reads its offset.
+        self.log.report_backup(report, self.replica_count() > 0 && !self.end_stands_still());
     }
 
     /// `REPLCONF announced-views text`: the further addresses of a replica of our kind, answered with

@@ -117,6 +117,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         }
         if round.is_multiple_of(20) {
             read_notes.send(node);
+            node.backup_status();
         }
         if round.is_multiple_of(4) {
             node.sample_rates();

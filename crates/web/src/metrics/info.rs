@@ -233,9 +233,20 @@ impl Metrics {
         self.flag("redoubt_replication_info", "Role and replication mode.", &labels, true);
         self.flag("redoubt_master", "Whether this node is a master.", &[group], role == "master");
         self.add_settings(info, &[group]);
-        if let Some(age) = info.number("backup_age_seconds") {
-            let help = "Age of the backup's newest restorable point; -1 before the first.";
-            self.gauge("redoubt_backup_age_seconds", help, &[group], age);
+        for (name, help) in [
+            (
+                "redoubt_backup_age_seconds",
+                "Age of the backup's newest restorable point; -1 before the first.",
+            ),
+            ("redoubt_backup_gaps", "Spans in the backup's archive that cannot be restored."),
+            (
+                "redoubt_backup_last_gap_age_seconds",
+                "Time since the last such span ended; -1 if there is none.",
+            ),
+        ] {
+            if let Some(value) = info.number(name.trim_start_matches("redoubt_")) {
+                self.gauge(name, help, &[group], value);
+            }
         }
         let [state, reason, remedy] =
             ["sync_state", "sync_reason", "sync_remedy"].map(|field| info.text(field));

@@ -173,6 +173,6 @@ fn a_full_buffer_costs_a_gap_only_if_the_backlog_moves_on() {
         (world.store, world.backlog_from) = (Store::Works, (chains - 1) * world.stream.len());
         world.run(&mut term, 10_000);
         assert!(world.is_archived());
-        assert_eq!(world.index().chains.len(), chains);
+        assert_eq!((world.index().chains.len(), term.cx.gaps.len()), (chains, chains - 1));
     }
 }
