@@ -294,7 +294,9 @@ fn follow(args: FollowArgs, write_log: fn(&[u8]), machine_login: MachineLogin) -
         check_mounted(archive, &dir.join("redoubt-backup-mount"))?;
     }
     let defaults = FollowOptions::new(args.to);
+    let is_of_machine = args.group.machine_dir.is_some();
     let options = FollowOptions {
+        is_of_machine,
         key: args.key_file.as_deref().map(Key::read).transpose()?,
         keep: args.keep.unwrap_or(defaults.keep),
         snapshot_every: args.snapshot_every.unwrap_or(defaults.snapshot_every),
@@ -303,7 +305,6 @@ fn follow(args: FollowArgs, write_log: fn(&[u8]), machine_login: MachineLogin) -
         ..defaults
     };
     let is_signalled = Arc::new(AtomicBool::new(false));
-    let is_of_machine = args.group.machine_dir.is_some();
     for signal in [SIGINT, SIGTERM] {
         // A second signal does not wait for the last commit. But a machine repeats a signal that went to all its processes.
         if !is_of_machine {

@@ -10,11 +10,6 @@ impl Node {
         let now = self.now();
         self.log.backup_status(now.unix(), now.mono())
     }
-
-    /// Makes INFO report a configured backup before any follower has. A full sync undoes that, so call it periodically.
-    pub fn expect_backup(&self) {
-        self.log.expect_backup();
-    }
 }
 
 /// Call it before a write is appended. `now` may be a reading from the start of the command.
@@ -41,5 +36,10 @@ pub(crate) fn info(node: &Node, out: &mut Fields) {
         out.add("backup_age_seconds", age(status.age_secs));
         out.add("backup_gaps", status.gaps);
         out.add("backup_last_gap_age_seconds", age(status.gap_age_secs));
+        let log = node.log.stats();
+        if let Some(bytes) = log.unarchived {
+            out.add("backup_unarchived_bytes", bytes);
+            out.add("backup_unarchived_limit_bytes", log.size.saturating_add(log.extension));
+        }
     }
 }

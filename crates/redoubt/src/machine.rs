@@ -147,7 +147,6 @@ fn keep_backup(options: &Options, service: &Handle<Service>, stopped: &Receiver<
     service.instance().enter();
     let (mut child, mut due, mut pause) = (None::<Child>, Instant::now(), RESTART[0]);
     while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
-        service.role().node().iter().for_each(|node| node.expect_backup());
         if let Some(mut ended) = child.take_if(|child| !matches!(child.try_wait(), Ok(None))) {
             let status =
                 ended.wait().map_or_else(|error| error.to_string(), |status| status.to_string());

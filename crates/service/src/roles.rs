@@ -184,6 +184,7 @@ pub fn start_data(
         masters,
         cluster,
         owns_rdb: saved.roster.is_none() && saved.imported.is_some(),
+        has_backup: options.backup_to.is_some(),
         saves_at_shutdown: !options.has_save,
         has_signal_flags: options.has_signal_flags,
         repair,

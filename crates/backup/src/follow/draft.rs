@@ -104,6 +104,14 @@ impl Draft {
         bases.all(|base| !self.broken.contains(&base.id)).then_some(point.time)
     }
 
+    /// The offset from which a later writer would have to read an acquired chain's stream.
+    pub fn archived_offset(&self, id: Id, committed: &Index) -> u64 {
+        let chain = self.chain(id);
+        let Some(stored) = committed.chain(id) else { return chain.snapshots[0].offset };
+        let new_cuts = chain.cuts.iter().filter(|cut| !stored.cuts.contains(cut));
+        new_cuts.map(|cut| cut.offset).fold(stored.position.offset, u64::min)
+    }
+
     /// Bytes of closed segments.
     pub fn waiting_bytes(&self) -> usize {
         self.closed.iter().map(|(_, records)| records.len()).sum()

@@ -100,7 +100,9 @@ impl Following {
                 self.stage = Stage::LastSample;
                 Some(Order::Sample(None))
             }
-            Stage::Steady if now >= self.sample_at => Some(Order::Sample(Some(Report::of(cx)))),
+            Stage::Steady if now >= self.sample_at => {
+                Some(Order::Sample(Some(Report::of(cx, Some(self.chain)))))
+            }
             Stage::Steady if self.findings.wants_rotations() => Some(Order::Rotations),
             Stage::Steady if self.full_since.is_none() => Some(Order::Read),
             Stage::Steady => {

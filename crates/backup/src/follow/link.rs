@@ -26,6 +26,9 @@ use crate::time::show;
 pub const DRAIN_MS: u64 = 2000;
 /// A link that has lasted this long was no failure. Nor was one that extended the archive without a new snapshot.
 const STEADY_MS: u64 = 10_000;
+/// How long a machine that may hold the missing log is waited for, and how often it is asked.
+const DONOR_MS: u64 = 20_000;
+const DONOR_RETRY_MS: u64 = 500;
 
 /// Work for a connection. Each order gets the [`Answer`] of its name, or an error.
 pub enum Order {
@@ -62,7 +65,12 @@ pub enum Answer {
 enum State {
     Opening,
     Asking(Facts),
-    Syncing { before: Facts, has_donor: bool },
+    /// It opens again at this time.
+    AwaitingDonor(MonoMs),
+    Syncing {
+        before: Facts,
+        has_donor: bool,
+    },
     Storing(Position, Facts),
     Following(Box<Following>),
     Ended,
@@ -86,7 +94,7 @@ impl Link {
         let (conn, state, started) = (cx.connect(&master), State::Opening, cx.now.mono);
         let link =
             Link { master, conn, state, started, chain: None, reserved: None, resumed_at: None };
-        link.order(cx, Order::Sample(Some(Report::of(cx))));
+        link.order(cx, Order::Sample(Some(Report::of(cx, None))));
         link
     }
 
@@ -120,6 +128,9 @@ impl Link {
             && let Some(order) = following.next_order(cx)
         {
             self.order(cx, order);
+        } else if matches!(self.state, State::AwaitingDonor(until) if cx.now.mono >= until) {
+            self.state = State::Opening;
+            self.order(cx, Order::Sample(None));
         }
     }
 
@@ -169,6 +180,10 @@ impl Link {
                 let follows = |(_, info): &&(_, Info)| info.get("master_replid") == replid;
                 let replicas = Vec::from_iter(machines.iter().flatten().filter(follows));
                 let donor = replicas.iter().copied().find(|(_, info)| serves(cx, info));
+                let may_wait = cx.options.is_of_machine && cx.now.since(self.started) < DONOR_MS;
+                if donor.is_none() && replicas.len() < machines.len() && may_wait {
+                    return Ok(State::AwaitingDonor(cx.now.mono + DONOR_RETRY_MS));
+                }
                 self.become_syncing(cx, facts, donor)
             }
             (State::Syncing { before, has_donor }, Answer::Sync(synced, facts)) => {

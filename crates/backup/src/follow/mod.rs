@@ -82,6 +82,8 @@ pub struct FollowOptions {
     pub buffer_bytes: usize,
     /// The name of the follower's host.
     pub host: String,
+    /// It writes the archive of `backup-to`, for which the machines keep the log.
+    pub is_of_machine: bool,
 }
 
 impl FollowOptions {
@@ -95,6 +97,7 @@ impl FollowOptions {
             interval: Duration::from_secs(3),
             buffer_bytes: 256 << 20,
             host: writer::host_name(),
+            is_of_machine: false,
         }
     }
 

@@ -17,7 +17,7 @@ use topology::{Address, ClusterNode, Failure, Info, Link, Master, Member, items,
 
 use super::recorder::{Clock, Sample};
 use super::term;
-use crate::archive::{Ranges, Slots, merged};
+use crate::archive::{Id, Ranges, Slots, merged};
 use crate::machine;
 use crate::servers::Access;
 
@@ -45,14 +45,22 @@ pub struct Synced {
 pub struct Report {
     newest: Option<i64>,
     gaps: BackupGaps,
+    /// The place in a history after which the members are to keep the log.
+    archived: Option<(String, u64)>,
 }
 
 impl Report {
-    pub fn of(cx: &term::Context) -> Report {
+    pub fn of(cx: &term::Context, chain: Option<Id>) -> Report {
         let tag = cx.committed.id.get(..8).and_then(|it| u64::from_str_radix(it, 16).ok());
         let last_end = stdx::UnixMs(cx.gaps.last().map_or(0, |gap| gap.to));
         let gaps = BackupGaps { archive: tag.unwrap_or(0), count: cx.gaps.len() as u64, last_end };
-        Report { newest: cx.newest, gaps }
+        let archived = chain.filter(|_| cx.options.is_of_machine).map(|id| {
+            (
+                cx.draft.chain(id).position.replid.clone(),
+                cx.draft.archived_offset(id, &cx.committed),
+            )
+        });
+        Report { newest: cx.newest, gaps, archived }
     }
 }
 
@@ -129,6 +137,11 @@ impl Source {
         let mut words = vec!["REPLCONF".into(), "backup-point".into(), point];
         if crate::servers::has_version(info, [0, 5]) {
             words.extend(["backup-gaps".into(), report.gaps.to_string()]);
+            if let Some((_, offset)) =
+                report.archived.filter(|it| it.0 == info.get("master_replid"))
+            {
+                words.extend(["backup-offset".into(), offset.to_string()]);
+            }
         }
         self.control.require(&Vec::from_iter(words.iter().map(String::as_str)))?;
         Ok(())

@@ -1,7 +1,7 @@
 //! The replication backlog uses the memory that the data leaves free, up to `repl-backlog-size`. When `maxmemory` is
 //! reached it keeps only its share.
 //!
-//! While a replica is expected back, the backlog has an extension. Like the stream for a slow replica, that does not count against
+//! While a replica is expected back or the archive lacks part of the log, the backlog has an extension. Like the stream for a slow replica, that does not count against
 //! `maxmemory`, so it never causes an eviction or an `OOM`.
 
 use super::Buffer;
@@ -30,7 +30,8 @@ impl Node {
         let log = self.log.stats();
         let held = log.memory_bytes.min(log.size);
         let mut size = configured.min(self.allowance(Buffer::Elastic, held));
-        let mut extension = match self.memory.backlog.is_extended.load(Relaxed) {
+        let awaits_replica = self.memory.backlog.is_extended.load(Relaxed);
+        let mut extension = match awaits_replica || log.unarchived.is_some() {
             true => self.allowance(Buffer::Elastic, log.memory_bytes).saturating_sub(size),
             false => 0,
         };
@@ -42,8 +43,8 @@ impl Node {
             size = size.min(free.max(budget.share()));
             extension = extension.min(free.saturating_sub(size) / 2);
         }
-        if extension != log.extension {
-            self.log.set_backlog_extension(extension);
+        if (extension, awaits_replica) != (log.extension, log.awaits_replica) {
+            self.log.set_backlog_extension(extension, awaits_replica);
         }
         if size != log.size {
             self.log.set_backlog_size(size);

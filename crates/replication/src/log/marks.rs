@@ -70,6 +70,10 @@ impl Age {
 /// The reports that no write has to read.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
+    /// See [`Log::expect_backup`].
+    pub is_expected: bool,
+    /// The archive has the stream up to here.
+    pub archived: Option<u64>,
     gaps: BackupGaps,
     point_age: Age,
     gap_age: Age,
@@ -84,6 +88,8 @@ pub enum Mark {
     BackupPoint(UnixMs),
     /// The gaps in its archive.
     Gaps(BackupGaps),
+    /// The archive has the stream up to this offset.
+    Archived(u64),
     /// Backups have ended, and no further time marks follow.
     BackupOff,
 }
@@ -97,6 +103,9 @@ impl Mark {
         }
         if let Some(text) = word.strip_prefix(b"redoubt-gaps:") {
             return BackupGaps::parse(text).map(Mark::Gaps);
+        }
+        if let Some(text) = word.strip_prefix(b"redoubt-archived:") {
+            return stdx::parse_u64(text).map(Mark::Archived);
         }
         match word.strip_prefix(b"redoubt-backup:")? {
             b"off" => Some(Mark::BackupOff),
@@ -116,6 +125,7 @@ impl Mark {
             Mark::Time(time) => format!("redoubt-time:{}", time.0),
             Mark::BackupPoint(time) => format!("redoubt-backup:{}", time.0),
             Mark::Gaps(gaps) => format!("redoubt-gaps:{gaps}"),
+            Mark::Archived(offset) => format!("redoubt-archived:{offset}"),
             Mark::BackupOff => "redoubt-backup:off".into(),
         }
     }
@@ -151,8 +161,12 @@ impl Marks {
                 *known = if is_news { gaps } else { *known };
                 return is_news;
             }
+            Mark::Archived(offset) => {
+                inner.backup.archived = inner.backup.is_expected.then_some(offset);
+            }
             Mark::BackupOff => {
-                self.point.store(OFF, Relaxed);
+                self.point.store(if inner.backup.is_expected { 0 } else { OFF }, Relaxed);
+                inner.backup.archived = None;
                 inner.backup.gaps = BackupGaps::default();
             }
         }
@@ -161,6 +175,11 @@ impl Marks {
 }
 
 impl Inner {
+    /// Where the unarchived part of the log begins, if all of it is here. Less would not prevent a gap.
+    pub(super) fn unarchived_from(&self) -> Option<u64> {
+        self.backup.archived.filter(|at| (self.store.start()..=self.store.end()).contains(at))
+    }
+
     fn push_mark(&mut self, mark: Mark) {
         if self.feeds_stream() {
             let (word, mut bytes) = (mark.word(), Vec::with_capacity(64));
@@ -192,8 +211,10 @@ impl Log {
         Some(status)
     }
 
-    /// A backup is configured: until a follower reports, it counts as one without a restorable point.
+    /// A backup is configured: until a follower reports, it counts as one without a restorable point. The backlog's
+    /// extension then keeps what the archive lacks.
     pub fn expect_backup(&self) {
+        self.change(|inner| inner.backup.is_expected = true);
         _ = self.marks.point.compare_exchange(OFF, 0, Relaxed, Relaxed);
     }
 
@@ -280,6 +301,28 @@ mod tests {
             log.backup_status(UnixMs(0), MonoMs(0)).unwrap().gaps
         });
         assert_eq!(counts, [2, 2, 0]);
+    }
+
+    #[test]
+    fn the_extension_keeps_the_unarchived_log_up_to_its_bound() {
+        const MIB: u64 = 1 << 20;
+        let log = log();
+        let write = |mib| {
+            let bytes = vec![0; MIB as usize];
+            let parts = [crate::Part::new(0, &bytes, 1)];
+            (0..mib).for_each(|_| _ = log.append(&crate::AppendRecord::new(&parts)));
+            log.trim();
+            (log.stats().histlen / MIB, log.stats().unarchived.map(|bytes| bytes / MIB))
+        };
+        let archive = || log.report_backup(Mark::Archived(log.offset()), false);
+        log.set_backlog_extension(8 * MIB, false);
+        archive();
+        assert_eq!(write(5), (1, None), "only a configured backup costs memory");
+        log.expect_backup();
+        archive();
+        assert_eq!(write(5), (5, Some(5)));
+        archive();
+        assert_eq!([0, 8, 3].map(write), [(1, Some(0)), (8, Some(8)), (1, None)]);
     }
 
     #[test]

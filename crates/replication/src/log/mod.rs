@@ -110,6 +110,10 @@ pub struct LogStats {
     pub size: u64,
     /// See [`Log::set_backlog_extension`].
     pub extension: u64,
+    /// The extension is for a replica, and not only for the archive.
+    pub awaits_replica: bool,
+    /// The bytes that the archive lacks, if this log has them all.
+    pub unarchived: Option<u64>,
     /// `repl_backlog_first_byte_offset`: 1-based, 0 without a backlog.
     pub first_byte_offset: u64,
     /// `repl_backlog_histlen`: bytes that can be read again.
@@ -179,6 +183,7 @@ struct Inner {
     following: bool,
     backlog_bytes: u64,
     extension_bytes: u64,
+    awaits_replica: bool,
     ids: ReplIds,
     /// A master has started from a file, and no reader has come since: what the stream had selected where the file ends.
     restored_db: Option<u32>,
@@ -205,6 +210,7 @@ impl Log {
             following: false,
             backlog_bytes,
             extension_bytes: 0,
+            awaits_replica: false,
             ids: ReplIds::new(replid),
             restored_db: None,
             file: FileLane::default(),
@@ -537,6 +543,8 @@ impl Log {
             active: inner.active,
             size: inner.backlog_bytes.max(BACKLOG_BYTES_MIN),
             extension: inner.extension_bytes,
+            awaits_replica: inner.awaits_replica,
+            unarchived: inner.unarchived_from().map(|from| end - from),
             first_byte_offset: if inner.active { start + 1 } else { 0 },
             histlen: end - start,
             offset: end,
@@ -559,9 +567,12 @@ impl Log {
         });
     }
 
-    /// Keeps this many bytes beyond `repl-backlog-size`, for a replica that is expected back.
-    pub fn set_backlog_extension(&self, bytes: u64) {
-        self.change(|inner| inner.extension_bytes = bytes);
+    /// Keeps up to this many bytes beyond `repl-backlog-size`: all of them for a replica that is expected back, and otherwise
+    /// those that the archive lacks.
+    pub fn set_backlog_extension(&self, bytes: u64, awaits_replica: bool) {
+        self.change(|inner| {
+            (inner.extension_bytes, inner.awaits_replica) = (bytes, awaits_replica)
+        });
     }
 
     /// Takes the position for a snapshot. With `for_replicas` the next record selects its database
@@ -706,7 +717,9 @@ impl Inner {
     fn trim(&mut self) -> Vec<Block> {
         let backlog = self.backlog_bytes.max(BACKLOG_BYTES_MIN);
         let end = self.store.end();
-        let mut keep_from = end.saturating_sub(backlog).saturating_sub(self.extension_bytes);
+        let usual = end.saturating_sub(backlog);
+        let wanted = if self.awaits_replica { 0 } else { self.unarchived_from().unwrap_or(end) };
+        let mut keep_from = wanted.clamp(usual.saturating_sub(self.extension_bytes), usual);
         self.cursors.retain(|slot| match slot.position() {
             Some(at) if slot.overrun(at, end) => false,
             Some(at) => {
@@ -726,6 +739,7 @@ impl Inner {
         self.store.reset(offset);
         self.ancestors.clear();
         self.inherited.clear();
+        self.backup.archived = None;
         self.offset_in_file = 0;
         self.selected_db = None;
     }

@@ -105,9 +105,11 @@ impl MasterSide {
     /// `networking.c:checkClientOutputBufferLimits` (never less than the backlog).
     fn hard_limit(&self) -> u64 {
         let log = self.log.stats();
+        let is_extended = log.awaits_replica || log.unarchived > Some(log.size / 2);
+        let extension = if is_extended { log.extension } else { 0 };
         match self.options.output_limit.hard_bytes {
             0 => u64::MAX,
-            bytes => bytes.max(log.size.saturating_add(log.extension)),
+            bytes => bytes.max(log.size.saturating_add(extension)),
         }
     }
 
@@ -157,8 +159,11 @@ impl MasterSide {
         let applies = ttl > 0 && self.upstream == Upstream::None && !self.has_readers();
         // Redis waits for more than the time, not just for it.
         // Slots may be copied from here without a replica.
-        (applies && self.log.wants_stream() && !self.log.is_read())
-            .then(|| self.no_replicas_since + ttl + 1000)
+        (applies
+            && self.log.wants_stream()
+            && !self.log.is_read()
+            && self.log.stats().unarchived.is_none())
+        .then(|| self.no_replicas_since + ttl + 1000)
     }
 }
 

@@ -92,6 +92,8 @@ impl MasterSide {
             self.replconf_backup_point(value)?;
         } else if is("backup-gaps") {
             self.report_backup(Mark::Gaps(BackupGaps::parse(value).ok_or(b"ERR syntax error")?));
+        } else if is("backup-offset") {
+            self.report_backup(Mark::Archived(integer(value)?.max(0) as u64));
         } else if is("rdb-only") {
             conn.rdb_only = flag(value)?;
         } else if is("rdb-filter-only") {

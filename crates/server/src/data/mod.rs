@@ -144,6 +144,8 @@ pub struct Supervisor {
     pub has_signal_flags: bool,
     /// An RDB in the directory is the machine's own copy of another file.
     pub owns_rdb: bool,
+    /// `backup-to` is set.
+    pub has_backup: bool,
     /// Present with `--shards`.
     pub cluster: Option<crate::bus::Managed>,
     /// Is asked before each attempt to reach a master.
@@ -348,6 +350,9 @@ impl Startup {
         let mut worker = Worker::new(&node, self.link_index, self.seed);
         worker.now = node.now();
         let files = aof::Files::new(config);
+        if self.tools.supervisor.as_ref().is_some_and(|it| it.has_backup) {
+            node.log().expect_backup();
+        }
         let Found { manifest, chain, data, restored } =
             startup::load(&node, &mut worker, config, &self.tools, self.sync.file())?;
         if let Some(supervisor) = &self.tools.supervisor {
