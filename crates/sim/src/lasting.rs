@@ -167,6 +167,10 @@ impl Plan {
         if ms > PROMPT_MS && !may_delay {
             return Err(format!("a write through {} takes {ms} ms", world.sim.name(host)));
         }
+        if ms > PROMPT_MS {
+            // While the write waited, "blocked" was true. The verdict changes at the machine's next step.
+            world.run_ms(100);
+        }
         let verdict =
             world.sim.inspect(host, Service::verdict).ok_or("a healthy machine has ended")?;
         match self.is_right(&verdict, machine) {
