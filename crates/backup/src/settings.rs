@@ -13,7 +13,12 @@ const RECORD: [&[u8]; 3] = [b"CLUSTER", b"SYNCSLOTS", NAME];
 /// The command to store for one of the stream, if that carries an image.
 pub fn to_record<'a>(args: &Args<'a>) -> Option<[&'a [u8]; 4]> {
     let image = args.get(1).filter(|_| args.is(0, "ping"))?.strip_prefix(b"\xffs")?;
-    image.starts_with(NAME).then_some([RECORD[0], RECORD[1], RECORD[2], image])
+    image.starts_with(NAME).then(|| record(image))
+}
+
+/// The command that stores an image.
+pub fn record(image: &[u8]) -> [&[u8]; 4] {
+    [RECORD[0], RECORD[1], RECORD[2], image]
 }
 
 /// The image in a stored command.

@@ -62,7 +62,7 @@ pub fn section(
     out.add("repl_backlog_first_byte_offset", stats.first_byte_offset);
     out.add("repl_backlog_histlen", stats.histlen);
     let ancestors = log.ancestors();
-    if ancestors.len() > 1 && log.backup_point().is_some() {
+    if ancestors.iter().any(|(id, _)| *id != ids.replid2) && log.backup_point().is_some() {
         let pairs = Vec::from_iter(ancestors.iter().map(|(id, end)| format!("{id}={end}")));
         out.add("backup_histories", pairs.join(","));
     }

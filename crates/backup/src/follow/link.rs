@@ -202,6 +202,7 @@ impl Link {
                     "its history has changed"
                 );
                 let mut following = self.follow(cx, &facts)?;
+                following.recorder.settings = synced.settings.map(|it| (before.sample.offset, it));
                 following.ends_at = has_donor.then_some(facts.sample.offset);
                 self.resumed_at = self.chain_end(cx);
                 Ok(State::Following(following))

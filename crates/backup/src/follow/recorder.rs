@@ -28,6 +28,9 @@ pub struct Recorder {
     ahead: VecDeque<Sample>,
     /// What the master had written before this connection.
     missed_until: Option<u64>,
+    /// An offset, and the group's settings there. A stream that was rebuilt from an AOF lacks their changes.
+    pub settings: Option<(u64, Vec<u8>)>,
+    has_filler: bool,
 }
 
 impl Recorder {
@@ -66,6 +69,14 @@ impl Recorder {
         }
         chain.position.offset = offset;
         chain.position.db = unit.selects.or(chain.position.db);
+        self.has_filler |= unit.has_filler;
+        if let Some((_, image)) =
+            self.settings.take_if(|it| it.0 <= offset).filter(|_| self.has_filler)
+        {
+            let (mut commands, db) = (Vec::new(), chain.position.db);
+            resp::encode_command(&mut commands, &crate::settings::record(&image));
+            Record { time: chain.until, offset, db, commands: &commands }.push_to(segment);
+        }
         while let Some(sample) = self.ahead.pop_front_if(|sample| sample.offset <= offset) {
             chain.note_sample(sample.offset, sample.time);
         }

@@ -38,6 +38,8 @@ pub struct Synced {
     pub replid: String,
     /// The offset of the snapshot that follows; `None` if the stream continues.
     pub snapshot_at: Option<u64>,
+    /// The image of the group's settings at the handshake.
+    pub settings: Option<Vec<u8>>,
 }
 
 /// What a follower tells a Redoubt master of the archive. The first report starts the time marks.
@@ -209,9 +211,12 @@ impl Source {
             "capa",
             replication::RDB_CAPA,
         ])?;
+        let mut settings = None;
         if info.has("group_settings") {
             // The snapshot then has them.
-            link.optional(&["REPLCONF", "group-settings", "1"])?;
+            let reply = link.optional(&["REPLCONF", "group-settings", "1"])?;
+            settings =
+                reply.as_bytes().filter(|it| it.starts_with(crate::settings::NAME)).map(Vec::from);
         }
         if info.has("valkey_version") {
             link.optional(&["REPLCONF", "version", info.get("valkey_version")])?;
@@ -232,7 +237,7 @@ impl Source {
             ["+FULLRESYNC", replid, offset] => (replid.into(), Some(offset.parse()?)),
             _ => bail!("it answers PSYNC with {}", topology::printable(&line)),
         };
-        Ok((stream, Synced { replid, snapshot_at }))
+        Ok((stream, Synced { replid, snapshot_at, settings }))
     }
 
     fn has_sentinels(&mut self) -> Result<bool> {

@@ -22,6 +22,8 @@ pub struct Unit {
     /// Its writes in RESP, with the SELECTs between them.
     pub commands: Vec<u8>,
     pub has_write: bool,
+    /// Newlines stand for something that a restarted server's AOF lacks.
+    pub has_filler: bool,
     /// The database that it leaves selected, if it selects one.
     pub selects: Option<u32>,
     pub mark: Option<Mark>,
@@ -116,6 +118,7 @@ impl Splitter {
             start += consumed;
             self.unit.bytes += consumed as u64;
             if !is_command {
+                self.unit.has_filler = true;
                 continue;
             }
             ensure!(rest[0] == b'*', "the master's stream is out of step");

@@ -24,6 +24,13 @@ impl Node {
         self.fit_backlog(&self.settings.load());
     }
 
+    /// For a start, which holds so many bytes of the AOF's end: how many it may keep beyond `repl-backlog-size`.
+    pub fn backlog_extension_max(&self, held: u64) -> u64 {
+        self.free_memory();
+        let size = self.log.stats().size;
+        self.allowance(Buffer::Elastic, held).saturating_sub(size).min(EXTENSION_BYTES_MAX)
+    }
+
     /// True if the backlog has become smaller.
     pub(crate) fn fit_backlog(&self, settings: &Settings) -> bool {
         let (budget, configured) = (&settings.memory, settings.config.repl_backlog_size);

@@ -51,6 +51,28 @@ pub fn stream_messages(line: &[u8]) -> Option<u64> {
     stdx::parse_u64(line.strip_prefix(b"#-")?.strip_suffix(b"\r\n")?)
 }
 
+/// How a replica's file differs from the stream. It has the form of a `#+` line, which older releases accept, and is never followed by `=`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Difference {
+    /// `#+~ <number>`: the next write or transaction is longer in the stream by so many bytes.
+    Longer(u64),
+    /// `#+~ own`: the stream lacks the next command, a SELECT.
+    Own,
+    /// `#+~ id <id>`: the history continues under this replication ID.
+    Id([u8; ID_LEN]),
+}
+
+impl Difference {
+    /// Reads a whole line, its end included.
+    pub fn parse(line: &[u8]) -> Option<Difference> {
+        match line.strip_prefix(b"#+~ ")?.strip_suffix(b"\r\n")? {
+            b"own" => Some(Difference::Own),
+            [b'i', b'd', b' ', id @ ..] => id.try_into().ok().map(Difference::Id),
+            number => stdx::parse_u64(number).map(Difference::Longer),
+        }
+    }
+}
+
 /// Where a part ends, without reading all of it. `None` if it does not say so, or a command follows.
 pub fn end_of(file: &mut (impl Read + Seek)) -> io::Result<Option<History>> {
     let len = data_len(file)?;

@@ -14,7 +14,7 @@ pub mod rewrite;
 pub mod seal;
 pub mod unsynced;
 
-pub use history::{History, stream_command, stream_messages};
+pub use history::{Difference, History, stream_command, stream_messages};
 pub use link::Link;
 pub use manifest::{FileInfo, Manifest, ManifestError, is_name_of_part};
 pub use reader::{AofError, AofErrorKind, AofEvent, AofReader};

@@ -8,7 +8,7 @@ use std::io::{self, Read};
 
 use resp::Args;
 
-use super::history::{History, stream_command, stream_messages};
+use super::history::{Difference, History, stream_command, stream_messages};
 use super::padding::is_padding;
 use super::seal::{PREFIX, Seal};
 use structures::crc64::Crc64;
@@ -321,6 +321,7 @@ impl<R: Read> AofReader<R> {
         if !line.starts_with(PREFIX) {
             let known = is_time_stamp(line)
                 || History::parse(line).is_some()
+                || matches!(Difference::parse(line), Some(Difference::Longer(_)))
                 || stream_command(line).is_some()
                 || stream_messages(line).is_some()
                 || super::unsynced::parse_line(line).is_some()

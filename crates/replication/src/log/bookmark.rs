@@ -29,7 +29,7 @@ impl Log {
     pub fn read_after(&self, bookmarks: &[Bookmark]) -> Option<Vec<Chunk>> {
         let mut from = bookmarks.iter().map(|it| it.offset).min()?;
         let inner = self.lock_to_read();
-        let (start, end) = (inner.store.start(), inner.store.end());
+        let (start, end) = (inner.store.start().max(inner.public_from), inner.store.end());
         let is_kept = |it: &Bookmark| {
             let mut histories = inner.ancestors.iter().copied().chain([(inner.ids.replid, end)]);
             histories.any(|(replid, end)| replid == it.replid && (start..=end).contains(&it.offset))

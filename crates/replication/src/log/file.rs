@@ -10,6 +10,9 @@
 //! the stream has in their place. So the file mostly holds the stream's very bytes
 //! ([`FileBatch::verbatim`]), and who starts from it has a backlog again.
 //!
+//! A replica's file has only the writes. On a machine with a backup it also says how it differs from the stream, so that a
+//! restart rebuilds each write at its offset, which is enough for a backup follower.
+//!
 //! *File positions* count these bytes since the log was made. They never go back, also not when
 //! the file is closed and opened again: a reply that waits for a position finds it passed.
 
@@ -18,6 +21,7 @@ use std::sync::Arc;
 
 use crate::replid::ReplId;
 
+use super::Mark;
 use super::record::{self, AppendRecord, LargeParts, Part};
 
 /// Bytes of commands for the file.
@@ -262,6 +266,42 @@ impl FileLane {
             Some(bytes) => self.push_large(0..bytes.len(), bytes),
             None => self.push(part.commands),
         }
+    }
+
+    /// Says what the file lacks of a command or transaction from the master, before its `applied` parts. It leaves `db` selected.
+    pub(super) fn describe(&mut self, bytes: &[u8], db: u32, applied: &[AppliedPart]) {
+        if let Some(first) = applied.first() {
+            if self.selected_db != Some(first.db) {
+                self.note_bare(b"#+~ own\r\n");
+            }
+            let kept: usize = applied.iter().map(|part| part.place.len()).sum();
+            self.note_longer(bytes.len() - kept);
+        } else if let Some(rest) = bytes.strip_suffix(record::Select::new(db).bytes()) {
+            self.note_longer(rest.len());
+            self.note_bare(format!("#+SELECT {db}\r\n").as_bytes());
+        } else if let Some(mark) = Mark::of_command(bytes) {
+            self.note_mark(mark);
+        } else {
+            self.messages += bytes.len() as u64;
+        }
+    }
+
+    fn note_longer(&mut self, bytes: usize) {
+        if bytes > 0 {
+            self.note_bare(b"#+~ ");
+            stdx::push_u64(&mut self.open, bytes as u64);
+            self.open.extend_from_slice(b"\r\n");
+        }
+    }
+
+    pub(super) fn note_mark(&mut self, mark: Mark) {
+        self.note_bare(format!("#+ping {}\r\n", mark.word()).as_bytes());
+    }
+
+    /// The history continues under another ID.
+    pub(super) fn note_id(&mut self, replid: ReplId) {
+        self.note_bare(format!("#+~ id {replid}\r\n").as_bytes());
+        self.differs = true;
     }
 
     /// A part of `bytes`, which `large` has, too, if they are many.

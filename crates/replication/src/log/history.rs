@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use super::{Cursor, Inner, Log};
 use crate::replid::{ReplId, ReplIds};
 
-/// How many earlier histories a [`super::Bookmark`] may belong to.
-const ANCESTORS_MAX: usize = 16;
+/// How many earlier histories a [`super::Bookmark`] or an archive may belong to.
+const ANCESTORS_MAX: usize = 64;
 
 /// Why a partial resynchronization is impossible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,26 @@ pub enum PartialRefusal {
     BeyondEnd,
 }
 
+/// The end of a stream, as a restart has rebuilt it from the AOF.
+#[derive(Clone, Debug, Default)]
+pub struct Rebuilt {
+    /// Its last bytes.
+    pub tail: Vec<u8>,
+    /// The histories that it continues, newest first, each with its end.
+    pub earlier: Vec<(ReplId, u64)>,
+    /// The bytes before this offset were written by a replica, and only a backup follower may read them.
+    pub public_from: u64,
+    /// The archive may lack what follows this offset.
+    pub archived: Option<u64>,
+}
+
 impl Inner {
+    fn note_id(&mut self) {
+        if self.backup.is_expected && self.active {
+            self.file.note_id(self.ids.replid);
+        }
+    }
+
     /// Begins a history that continues the present one.
     fn continue_as(&mut self, replid: ReplId) {
         let offset = self.store.end();
@@ -35,6 +54,7 @@ impl Inner {
             self.ancestors.truncate(ANCESTORS_MAX);
         }
         self.ids.shift(replid, offset);
+        self.note_id();
         self.cursors.iter().for_each(|slot| slot.end_history(offset));
     }
 }
@@ -72,23 +92,30 @@ impl Log {
     /// The earlier histories that this one continues, newest first, each with the offset up to which it is known to.
     pub fn ancestors(&self) -> Vec<(ReplId, u64)> {
         let inner = self.lock();
-        let all = [&inner.ancestors[..], &inner.inherited].concat();
-        let is_current = all.first().is_some_and(|(id, _)| *id == inner.ids.replid2);
-        if is_current { all } else { Vec::new() }
+        [&inner.ancestors[..], &inner.inherited].concat()
     }
 
-    /// After [`Log::restore_as_master`]: the restored history continues these, newest first.
-    pub fn inherit(&self, earlier: &[(ReplId, u64)]) {
+    /// After [`Log::restore_as_master`] or [`Log::restore_as_replica`], puts the end of the restored history into the backlog.
+    pub fn inherit(&self, rebuilt: Rebuilt) {
         self.change(|inner| {
-            let restored = (inner.ids.replid2, inner.store.end());
-            inner.inherited = [&[restored], earlier].concat();
+            let (end, bytes) = (inner.store.end(), rebuilt.tail.len() as u64);
+            inner.store.reset(end - bytes);
+            inner.store.push(&rebuilt.tail, 0);
+            let restored = (!inner.following).then_some((inner.ids.replid2, end));
+            inner.inherited = restored.into_iter().chain(rebuilt.earlier).collect();
             inner.inherited.truncate(ANCESTORS_MAX);
+            inner.public_from = if inner.following { end } else { rebuilt.public_from };
+            inner.backup.archived = rebuilt.archived;
+            inner.extension_bytes = rebuilt.archived.map_or(0, |_| bytes);
         });
     }
 
-    /// Replaces the id and forgets the second one (DEBUG CHANGE-REPL-ID).
+    /// Replaces the id and forgets the earlier ones (DEBUG CHANGE-REPL-ID).
     pub fn change_replid(&self, new_replid: ReplId) {
-        self.change(|inner| inner.ids = ReplIds::new(new_replid));
+        self.change(|inner| {
+            (inner.ids, inner.ancestors, inner.inherited) =
+                (ReplIds::new(new_replid), Vec::new(), Vec::new());
+        });
     }
 
     /// This node becomes a replica: own effects stay out of the stream from here on. History and
@@ -100,6 +127,12 @@ impl Log {
         self.change(|inner| {
             if let Some(db) = inner.unused_restart() {
                 (inner.ids, inner.selected_db) = (ReplIds::new(inner.ids.replid2), Some(db));
+                inner.public_from = inner.public_from.max(if inner.backup.is_expected {
+                    inner.store.end()
+                } else {
+                    0
+                });
+                inner.note_id();
             }
             (inner.following, inner.restored_db) = (true, None);
         });
@@ -159,17 +192,15 @@ impl Log {
     }
 
     /// A master starts from a file that tells where its history had come: replicas of that history
-    /// may continue. `tail` are the last bytes of its stream, as far as the file has them: replicas
-    /// that lack no more than those may continue, too. `stream_db` is selected there.
+    /// may continue. `stream_db` is selected there.
     /// Source: redis 7.0 `server.c:loadDataFromDisk`.
-    pub fn restore_as_master(&self, replid: ReplId, offset: u64, stream_db: u32, tail: &[u8]) {
+    pub fn restore_as_master(&self, replid: ReplId, offset: u64, stream_db: u32) {
         self.change(|inner| {
             assert!(!inner.following && !inner.active, "restoring happens at start");
             inner.ids.replid2 = replid;
             inner.ids.second_repl_offset = i64::try_from(offset).map_or(-1, |o| o + 1);
             inner.active = true;
-            inner.reset(offset - tail.len() as u64);
-            inner.store.push(tail, 0);
+            inner.reset(offset);
             inner.restored_db = Some(stream_db);
         });
     }
@@ -177,7 +208,7 @@ impl Log {
     /// A master starts from a file that ends at about `offset`. The backlog begins after that point, so no replica of the old
     /// history can continue, but one that is ahead can be recognized.
     pub fn restore_near(&self, replid: ReplId, offset: u64) {
-        self.restore_as_master(replid, offset, 0, &[]);
+        self.restore_as_master(replid, offset, 0);
         self.change(|inner| {
             inner.reset(offset + 1);
             inner.restored_db = None;
@@ -209,6 +240,16 @@ impl Log {
     /// Accepted: a cursor at that place, registered in the same instant.
     /// Source: redis 7.0 `replication.c:masterTryPartialResync`.
     pub fn try_partial(&self, id: &[u8], argument: i64) -> Result<Cursor, PartialRefusal> {
+        self.try_partial_for(false, id, argument)
+    }
+
+    /// The same for a reader that may be a backup follower.
+    pub fn try_partial_for(
+        &self,
+        is_follower: bool,
+        id: &[u8],
+        argument: i64,
+    ) -> Result<Cursor, PartialRefusal> {
         let mut inner = self.lock();
         let ids = inner.ids;
         if !ids.replid.matches(id) {
@@ -223,7 +264,7 @@ impl Log {
             }
         }
         let offset = argument.checked_sub(1).and_then(|o| u64::try_from(o).ok());
-        match offset {
+        match offset.filter(|offset| is_follower || *offset >= inner.public_from) {
             Some(offset) if offset > inner.store.end() => Err(PartialRefusal::BeyondEnd),
             Some(offset) => inner.cursor_at(offset).ok_or(PartialRefusal::Trimmed),
             None => Err(PartialRefusal::Trimmed),

@@ -74,6 +74,8 @@ pub(super) struct Reports {
     pub is_expected: bool,
     /// The archive has the stream up to here.
     pub archived: Option<u64>,
+    /// That report is not in the stream, and so not in the AOF. It precedes the next write.
+    is_untold: bool,
     gaps: BackupGaps,
     point_age: Age,
     gap_age: Age,
@@ -115,12 +117,12 @@ impl Mark {
 
     /// The mark in the bytes of one command from the master.
     #[inline]
-    pub(super) fn of_command(command: &[u8]) -> Option<Mark> {
+    pub fn of_command(command: &[u8]) -> Option<Mark> {
         let rest = command.strip_prefix(b"*2\r\n$4\r\nping\r\n$")?;
         Mark::parse(rest.trim_ascii_end().splitn(2, |&byte| byte == b'\n').nth(1)?)
     }
 
-    fn word(self) -> String {
+    pub(super) fn word(self) -> String {
         match self {
             Mark::Time(time) => format!("redoubt-time:{}", time.0),
             Mark::BackupPoint(time) => format!("redoubt-backup:{}", time.0),
@@ -185,7 +187,7 @@ impl Inner {
             let (word, mut bytes) = (mark.word(), Vec::with_capacity(64));
             resp::encode_command(&mut bytes, &["ping", &word]);
             self.store.push(&bytes, 0);
-            self.file.note_bare(format!("#+ping {word}\r\n").as_bytes());
+            self.file.note_mark(mark);
         }
     }
 }
@@ -218,6 +220,11 @@ impl Log {
         _ = self.marks.point.compare_exchange(OFF, 0, Relaxed, Relaxed);
     }
 
+    /// Whether [`Log::expect_backup`] was called.
+    pub fn expects_backup(&self) -> bool {
+        self.lock().backup.is_expected
+    }
+
     /// Whether a write at `now` needs [`Log::mark_time`] first.
     #[inline]
     pub fn wants_time_mark(&self, now: UnixMs) -> bool {
@@ -230,6 +237,13 @@ impl Log {
     pub fn mark_time(&self, now: UnixMs) {
         let mut inner = self.lock();
         if self.wants_time_mark(now) {
+            if std::mem::take(&mut inner.backup.is_untold) {
+                inner
+                    .backup
+                    .archived
+                    .into_iter()
+                    .for_each(|at| inner.push_mark(Mark::Archived(at)));
+            }
             inner.push_mark(Mark::Time(now));
             self.ends.stream.store(inner.store.end(), Release);
             self.marks.last.store(now.0, Release);
@@ -240,6 +254,7 @@ impl Log {
     /// Takes a follower's report, and puts it on the stream if `is_passed_on`.
     pub(crate) fn report_backup(&self, report: Mark, is_passed_on: bool) {
         let mut inner = self.lock();
+        inner.backup.is_untold |= !is_passed_on;
         if self.marks.note(&mut inner, report) && is_passed_on {
             inner.push_mark(report);
         }

@@ -34,7 +34,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub use bookmark::Bookmark;
 pub use cursor::{Cursor, CursorLost, CursorWatch};
 pub use file::{AppliedPart, FileBatch, FileCut, FilePiece, HistoryMark};
-pub use history::PartialRefusal;
+pub use history::{PartialRefusal, Rebuilt};
 pub use marks::{BackupGaps, BackupStatus, Mark};
 pub use record::{AppendRecord, Origin, Part, Targets};
 pub use store::Chunk;
@@ -116,6 +116,8 @@ pub struct LogStats {
     pub unarchived: Option<u64>,
     /// `repl_backlog_first_byte_offset`: 1-based, 0 without a backlog.
     pub first_byte_offset: u64,
+    /// See [`Rebuilt::public_from`].
+    pub public_from: u64,
     /// `repl_backlog_histlen`: bytes that can be read again.
     pub histlen: u64,
     /// `master_repl_offset`
@@ -178,6 +180,8 @@ struct Inner {
     ancestors: Vec<(ReplId, u64)>,
     /// Those before the last restart, as the AOF names them. No bookmark may belong to them, because the AOF keeps no messages.
     inherited: Vec<(ReplId, u64)>,
+    /// See [`Rebuilt::public_from`].
+    public_from: u64,
     active: bool,
     /// A replica writes nothing of its own into the stream.
     following: bool,
@@ -206,6 +210,7 @@ impl Log {
             selected_at: 0,
             ancestors: Vec::new(),
             inherited: Vec::new(),
+            public_from: 0,
             active: false,
             following: false,
             backlog_bytes,
@@ -546,6 +551,7 @@ impl Log {
             awaits_replica: inner.awaits_replica,
             unarchived: inner.unarchived_from().map(|from| end - from),
             first_byte_offset: if inner.active { start + 1 } else { 0 },
+            public_from: inner.public_from,
             histlen: end - start,
             offset: end,
             memory_bytes: inner.store.memory_bytes(),
@@ -680,6 +686,9 @@ impl Inner {
         self.selected_db = Some(selected_db);
         if self.file.wanted {
             self.file.differs = true;
+            if self.backup.is_expected {
+                self.file.describe(bytes, selected_db, applied);
+            }
             applied.iter().for_each(|part| self.file.applied(part, bytes, large));
         }
     }
@@ -739,7 +748,7 @@ impl Inner {
         self.store.reset(offset);
         self.ancestors.clear();
         self.inherited.clear();
-        self.backup.archived = None;
+        (self.backup.archived, self.public_from) = (None, 0);
         self.offset_in_file = 0;
         self.selected_db = None;
     }

@@ -89,7 +89,8 @@ impl MasterSide {
     fn psync(&mut self, now: MonoMs, id: ConnId, name: &str, replid: &[u8], argument: i64) -> bool {
         // What only a connection that is gone had kept does not count as backlog.
         self.log.trim();
-        let refusal = match self.log.try_partial(replid, argument) {
+        let is_follower = self.find(id).is_some_and(|conn| conn.is_follower);
+        let refusal = match self.log.try_partial_for(is_follower, replid, argument) {
             Ok(cursor) => {
                 let first = cursor.position().unwrap_or(0);
                 let bytes = self.log.offset() - first;

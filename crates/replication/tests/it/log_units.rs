@@ -268,7 +268,8 @@ fn an_idle_backlog_ends_its_history() {
 #[test]
 fn restarts_continue_what_the_file_tells() {
     let master = Log::new(id('a'), 1 << 20);
-    master.restore_as_master(id('d'), 4071, 0, b"the end");
+    master.restore_as_master(id('d'), 4071, 0);
+    master.inherit(replication::Rebuilt { tail: b"the end".into(), ..Default::default() });
     let ids = ReplIds { replid: id('a'), replid2: id('d'), second_repl_offset: 4072 };
     assert_eq!((master.ids(), master.offset()), (ids, 4071));
     assert!(master.try_partial(id('d').as_bytes(), 4072).is_ok());
@@ -287,7 +288,7 @@ fn restarts_continue_what_the_file_tells() {
 fn a_restarted_master_that_has_added_nothing_follows_with_the_history_of_its_file() {
     let ids_after = |meanwhile: &dyn Fn(&Log)| {
         let log = Log::new(id('a'), 1 << 20);
-        log.restore_as_master(id('d'), 4071, 5, b"");
+        log.restore_as_master(id('d'), 4071, 5);
         let hello = command(&["PUBLISH", "__sentinel__:hello", "..."]);
         let hello = Part { db: None, targets: Targets::REPLICAS, ..Part::new(0, &hello, 1) };
         meanwhile(&log);
@@ -507,7 +508,8 @@ fn a_replica_writes_what_it_applies_and_tells_what_is_synced() {
 fn a_reader_gets_no_byte_of_the_next_history() {
     let id = |seed| replication::ReplId::generate(&mut stdx::Prng::new(seed));
     let log = Log::new(id(1), 1 << 20);
-    log.restore_as_master(id(2), 3, 0, b"old");
+    log.restore_as_master(id(2), 3, 0);
+    log.inherit(replication::Rebuilt { tail: b"old".into(), ..Default::default() });
     let mut cursor = log.cursor_at(0).unwrap();
     log.follow();
     log.promote(id(3));

@@ -373,8 +373,8 @@ impl Startup {
             node.mark_clean();
         }
         let stream_db = restored.as_ref().map_or(0, |restored| restored.stream_db as usize);
-        if let Some(restored) = restored.filter(|_| config.replicaof.is_some()) {
-            restored.apply(&node, true, &[]);
+        if let Some(mut restored) = restored.filter(|_| config.replicaof.is_some()) {
+            restored.apply(&node, true);
         }
         let mut writer =
             aof::Writer::new(Arc::clone(&node), Arc::clone(&self.tools), files, manifest);

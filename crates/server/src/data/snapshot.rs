@@ -531,7 +531,9 @@ fn write_aux<W: Write>(
         // A base is loaded together with what was written after it, so its offset would be too low for Redis's fields.
         Some(HistoryMark { replid, offset, stream_db: db }) if aof_base.is_some() => {
             let tail = stream_before(node, offset).unwrap_or_default();
-            let history = History { id: *replid.as_bytes(), offset, db, verbatim: true };
+            let bytes: u64 = tail.iter().map(|chunk| chunk.len() as u64).sum();
+            let verbatim = offset - bytes >= node.log().stats().public_from;
+            let history = History { id: *replid.as_bytes(), offset, db, verbatim };
             let head = tail::aux_head(&history);
             let mut parts = vec![&head[..]];
             parts.extend(tail.iter().map(|chunk| &chunk[..]));

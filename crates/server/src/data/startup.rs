@@ -14,7 +14,7 @@ use os::fs::File;
 use os::time::Instant;
 use persistence::aof::link::{self, Chain};
 use persistence::aof::{History, Manifest, history};
-use replication::ReplId;
+use replication::{Rebuilt, ReplId};
 use stdx::Routine;
 
 /// What was loaded.
@@ -174,13 +174,11 @@ fn rdb_end(end: Option<&Restored>) -> DataFile {
 
 /// Where the AOF ends in a history. A master takes that history up here, with the AOF's tail as its backlog.
 fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option<Restored> {
-    let Place { history, tail, earlier, is_torn, .. } =
+    let Place { history, tail, earlier, public_from, archived, is_torn, .. } =
         place.filter(|place| (place.history.db as usize) < node.keyspace().databases())?;
     let replid = ReplId::parse(&history.id)?;
     let earlier =
         earlier.iter().rev().filter_map(|it| Some((ReplId::parse(&it.id)?, it.offset))).collect();
-    let restored =
-        Restored { replid, offset: history.offset, stream_db: history.db, is_torn, earlier };
     if !is_torn {
         crate::log::routine(
             crate::log::NOTICE,
@@ -192,8 +190,11 @@ fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option
             ),
         );
     }
+    let rebuilt = Rebuilt { tail, earlier, public_from, archived };
+    let mut restored =
+        Restored { replid, offset: history.offset, stream_db: history.db, is_torn, rebuilt };
     if config.replicaof.is_none() {
-        restored.apply(node, false, &tail);
+        restored.apply(node, false);
     }
     (!is_torn).then_some(restored)
 }
@@ -218,25 +219,28 @@ pub struct Restored {
     offset: u64,
     pub stream_db: u32,
     is_torn: bool,
-    /// The histories that it continues, newest first, each with its end.
-    earlier: Vec<(ReplId, u64)>,
+    rebuilt: Rebuilt,
 }
 
 impl Restored {
-    /// Does with the history what the role machine decides. `backlog` is the end of the stream, as far as the file has it.
-    pub fn apply(&self, node: &Node, is_replica: bool, backlog: &[u8]) {
+    /// Does with the history what the role machine decides.
+    pub fn apply(&mut self, node: &Node, is_replica: bool) {
+        let rebuilt = std::mem::take(&mut self.rebuilt);
         let Restored { replid, offset, stream_db, is_torn, .. } = *self;
         let has_only_foreign_keys = is_replica && node.has_only_foreign_keys();
         let facts = role::HistoryFacts { is_replica, is_torn, has_only_foreign_keys };
         match node.role().ask(|role| role.restore_history(facts)) {
             role::Restore::Nothing => {}
             role::Restore::AsMaster => {
-                node.log().restore_as_master(replid, offset, stream_db, backlog);
-                node.log().inherit(&self.earlier);
+                node.log().restore_as_master(replid, offset, stream_db);
+                node.log().inherit(rebuilt);
             }
             role::Restore::AsAncestor => node.log().restore_near(replid, offset),
             role::Restore::AsReplica { keeps_data } => {
                 node.log().restore_as_replica(replid, offset, stream_db);
+                if node.log().expects_backup() {
+                    node.log().inherit(rebuilt);
+                }
                 node.repl().link().note_restored(keeps_data);
             }
         }
@@ -261,8 +265,8 @@ fn load_data(node: &Node, config: &Config) -> Result<Option<Restored>, String> {
     // A master's history goes on from where the file ends, and the removals of expired keys are the
     // first that happens in it.
     let restore = |report: &LoadReport| {
-        if let Some(restored) = restored_of(node, report) {
-            restored.apply(node, false, &[]);
+        if let Some(mut restored) = restored_of(node, report) {
+            restored.apply(node, false);
         }
     };
     let is_master = config.replicaof.is_none();
@@ -293,5 +297,5 @@ fn restored_of(node: &Node, report: &LoadReport) -> Option<Restored> {
     // Above that the offsets of the stream would leave what INFO and ACK can say.
     let offset = report.repl_offset.filter(|&offset| offset <= i64::MAX as u64 / 2)?;
     let stream_db = report.selected_db(node).ok()?;
-    Some(Restored { replid, offset, stream_db, is_torn: false, earlier: Vec::new() })
+    Some(Restored { replid, offset, stream_db, is_torn: false, rebuilt: Rebuilt::default() })
 }

@@ -79,7 +79,7 @@ impl World {
                 let from = from.map(|it| it.1 as usize).filter(|at| *at >= self.backlog_from);
                 self.read = from.unwrap_or(end);
                 let snapshot_at = from.is_none().then_some(end as u64);
-                Answer::Sync(Synced { replid: "a".into(), snapshot_at }, facts)
+                Answer::Sync(Synced { replid: "a".into(), snapshot_at, settings: None }, facts)
             }
             Order::Store(id) => Answer::Store(Snapshot { id, ..Snapshot::default() }),
             Order::Read => {

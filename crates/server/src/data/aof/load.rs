@@ -78,6 +78,7 @@ fn load_parts(
     let last = manifest.files().last();
     let backlog = node.log().stats().size as usize;
     let (mut done, mut tail) = (0, Tail::new(backlog));
+    tail.has_backup = node.log().expects_backup();
     let has_skipped = Cell::new(false);
     for (index, info) in manifest.files().enumerate() {
         let started = Instant::now();
@@ -277,6 +278,7 @@ impl Part<'_> {
                         (Some((at, n)), true) => Some((at, n + 1)),
                     };
                     delay_load(node, count);
+                    tail.review_bound(|held| node.backlog_extension_max(held));
                     tail.command(reader.item());
                 }
                 Ok(AofEvent::Annotation(line)) => {

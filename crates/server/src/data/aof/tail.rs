@@ -4,6 +4,7 @@
 //! A line about the history says where the stream stands, and whether the commands since the line
 //! before are the stream's very bytes. Only an unbroken run of such commands is kept.
 //! A run continues through a restart, which gives the same data at the same offset a new ID.
+//! On a machine with a backup it also continues through what a replica wrote, if each [`Difference`] is noted and the offsets add up.
 //!
 //! Messages are not in the file, only how long they were. A replica that lacks some gets so many
 //! newlines instead, which mean nothing wherever it goes on among them: messages reach those who listen
@@ -16,13 +17,17 @@
 //! A rewrite begins a new file. The stream's last bytes before it lie in the new base, in an AUX field
 //! that other servers pass over.
 
-use persistence::aof::{History, Seal, padding, stream_command, stream_messages};
+use persistence::aof::{Difference, History, Seal, padding, stream_command, stream_messages};
+use replication::Mark;
 
 /// The AUX field's name.
 pub const AUX: &[u8] = b"redoubt-stream-end";
 
 /// What ends the newlines that stand for messages. Every message is longer, so nobody goes on from within it.
 const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
+
+/// The free memory is looked at again after so many bytes.
+const REVIEW_BYTES: usize = 1 << 20;
 
 /// What precedes the stream's bytes in the AUX field. It begins with a zero byte: redis-check-aof prints fields up to there.
 pub fn aux_head(history: &History) -> Vec<u8> {
@@ -40,6 +45,10 @@ pub struct Place {
     pub tail: Vec<u8>,
     /// The ends of the earlier histories in the same run, oldest first.
     pub earlier: Vec<History>,
+    /// See [`replication::Rebuilt::public_from`].
+    pub public_from: u64,
+    /// See [`replication::Rebuilt::archived`].
+    pub archived: Option<u64>,
     /// The last batch is incomplete, so the offset is an estimate. It shows whether a replica is ahead, but nobody may
     /// continue from it.
     pub is_torn: bool,
@@ -48,10 +57,22 @@ pub struct Place {
 }
 
 /// Collects them while a file is read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Tail {
-    /// How many bytes are of use.
+    /// The machine has a backup, so more of the file is of use.
+    pub has_backup: bool,
+    /// How many bytes are always of use.
     most: usize,
+    /// How many more may be kept for the archive, and the bytes until that is reviewed.
+    extension: usize,
+    until_review: usize,
+    /// The last offset that a follower has reported, or else the start of the run.
+    archived: u64,
+    public_from: u64,
+    /// The changes of ID since the last line about the history, each with the open bytes before it.
+    renames: Vec<([u8; 40], usize)>,
+    /// See [`Difference::Own`].
+    skips_command: bool,
     bytes: Vec<u8>,
     /// See [`Place::earlier`].
     earlier: Vec<History>,
@@ -74,23 +95,20 @@ pub struct Tail {
 impl Tail {
     /// Nothing yet; `most` bytes are of use.
     pub fn new(most: usize) -> Tail {
-        Tail {
-            most,
-            bytes: Vec::new(),
-            earlier: Vec::new(),
-            open: 0,
-            last: None,
-            behind: false,
-            padded: None,
-            unsealed: false,
-            has_seals: false,
-            edited: None,
+        Tail { most, ..Tail::default() }
+    }
+
+    /// Call it before each command. `allowed` turns the bytes that are held into those that may be kept beyond the usual ones.
+    pub fn review_bound(&mut self, allowed: impl FnOnce(u64) -> u64) {
+        if self.has_backup && self.until_review == 0 {
+            self.extension = allowed(self.bytes.capacity() as u64) as usize;
+            self.until_review = REVIEW_BYTES;
         }
     }
 
     /// Forgets everything: what comes next has nothing to do with it.
     pub fn clear(&mut self) {
-        *self = Tail::new(self.most);
+        *self = Tail { has_backup: self.has_backup, ..Tail::new(self.most) };
     }
 
     /// Begins with what a base file tells in [`AUX`].
@@ -100,7 +118,9 @@ impl Tail {
         let (line, bytes) = value.split_at(end_of_line);
         let history = line.strip_prefix(b"\0").and_then(History::parse);
         self.last = history.filter(|history| history.offset >= bytes.len() as u64);
-        if self.last.is_some() {
+        if let Some(History { offset, verbatim, .. }) = self.last {
+            self.archived = offset - bytes.len() as u64;
+            self.public_from = if verbatim { 0 } else { offset };
             self.bytes = bytes.to_vec();
         }
     }
@@ -109,7 +129,9 @@ impl Tail {
     pub fn command(&mut self, bytes: &[u8]) {
         self.behind = true;
         self.padded = self.padded.map(|_| true);
-        self.push(bytes);
+        if !std::mem::take(&mut self.skips_command) {
+            self.push(bytes);
+        }
     }
 
     /// A line that begins with `#`; if it is a checksum, it was found right.
@@ -117,15 +139,20 @@ impl Tail {
         if padding::is_padding(line) && line != padding::FILLER {
             self.padded.get_or_insert(false);
         }
+        match Difference::parse(line) {
+            Some(Difference::Longer(count)) => return self.fill(count, |kept| vec![b'\n'; kept]),
+            Some(Difference::Own) => return self.skips_command = true,
+            Some(Difference::Id(id)) => return self.renames.push((id, self.open)),
+            None => {}
+        }
         if let Some(command) = stream_command(line) {
+            if let Some(Mark::Archived(offset)) = Mark::of_command(&command) {
+                self.archived = offset;
+            }
             return self.push(&command);
         }
         if let Some(count) = stream_messages(line) {
-            let kept = usize::try_from(count).map_or(self.most, |count| count.min(self.most));
-            self.push(&in_place_of_messages(kept));
-            self.open =
-                self.open.saturating_add(usize::try_from(count).unwrap_or(usize::MAX) - kept);
-            return;
+            return self.fill(count, in_place_of_messages);
         }
         let Some(history) = History::parse(line) else {
             let is_seal = Seal::parse(line).is_some_and(|seal| seal.length > 0);
@@ -145,22 +172,66 @@ impl Tail {
             Some(reached) if reached == history.offset => {}
             // Earlier versions wrote such lines, without anything before them, for a replica's keepalives.
             Some(_) if self.open > 0 => self.edited = Some(history.id),
-            _ => {
-                self.bytes.clear();
-                self.earlier.clear();
-            }
+            _ => match self.ended_before(history) {
+                Some(ended) => {
+                    self.earlier.extend(ended);
+                    self.public_from = history.offset;
+                }
+                None => {
+                    self.bytes.clear();
+                    self.earlier.clear();
+                    (self.archived, self.public_from) = (history.offset, 0);
+                }
+            },
         }
+        self.renames.clear();
         (self.open, self.padded) = (0, None);
         self.last = Some(history);
         (self.behind, self.unsealed) = (false, true);
     }
 
+    /// The histories that have ended since the last line about one. `None` unless the open bytes lead to `next`.
+    fn ended_before(&self, next: History) -> Option<Vec<History>> {
+        let last = self.last.filter(|last| self.has_backup && self.edited != Some(last.id))?;
+        let mut id = last.id;
+        let ended = Vec::from_iter(self.renames.iter().map(|&(new, open)| History {
+            id: std::mem::replace(&mut id, new),
+            offset: last.offset.saturating_add(open as u64),
+            ..last
+        }));
+        (id == next.id && self.end() == next.offset).then_some(ended)
+    }
+
+    /// The offset after the open bytes.
+    fn end(&self) -> u64 {
+        self.last.map_or(0, |last| last.offset).saturating_add(self.open as u64)
+    }
+
+    /// How many bytes are of use once `added` more have come. Part of what the archive lacks would be of none.
+    fn useful(&self, added: usize) -> usize {
+        let unarchived = self.end().saturating_sub(self.archived) as usize;
+        let wanted = unarchived.saturating_add(added);
+        let fits = unarchived <= self.bytes.len() && wanted <= self.most + self.extension;
+        self.most.max(if fits { wanted } else { 0 })
+    }
+
     fn push(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(&bytes[bytes.len().saturating_sub(self.most)..]);
-        self.open = self.open.saturating_add(bytes.len());
+        self.fill(bytes.len() as u64, |kept| &bytes[bytes.len() - kept..]);
+    }
+
+    /// Adds `count` bytes. `last` makes as many of them as are of use.
+    fn fill<T: AsRef<[u8]>>(&mut self, count: u64, last: impl FnOnce(usize) -> T) {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let useful = self.useful(count);
+        if count > useful {
+            self.bytes.clear();
+        }
+        self.bytes.extend_from_slice(last(count.min(useful)).as_ref());
+        self.open = self.open.saturating_add(count);
+        self.until_review = self.until_review.saturating_sub(count);
         // Not too often: what is left is moved to the front.
-        if self.bytes.len() > 2 * self.most + (64 << 10) {
-            self.bytes.drain(..self.bytes.len() - self.most);
+        if self.bytes.len() > useful + self.most + (64 << 10) {
+            self.bytes.drain(..self.bytes.len() - useful);
         }
     }
 
@@ -175,22 +246,23 @@ impl Tail {
                 history: History { offset, ..history },
                 tail: Vec::new(),
                 earlier: Vec::new(),
+                public_from: 0,
+                archived: None,
                 is_torn: true,
                 is_extended: self.padded == Some(true),
             });
         }
-        if self.open > self.most {
-            // Not all of the open bytes were kept, so where they begin is not known.
-            self.bytes.clear();
-        }
+        let useful = self.useful(0);
         // Without a last word about them they are not the stream's.
         self.bytes.truncate(self.bytes.len().saturating_sub(self.open));
-        let surplus = self.bytes.len().saturating_sub(self.most);
+        let surplus = self.bytes.len().saturating_sub(useful);
         self.bytes.drain(..surplus);
         Some(Place {
             history,
             tail: self.bytes,
             earlier: self.earlier,
+            public_from: self.public_from,
+            archived: self.has_backup.then_some(self.archived),
             is_torn: false,
             is_extended: false,
         })
@@ -333,6 +405,8 @@ mod tests {
                 history,
                 tail: SET.to_vec(),
                 earlier: Vec::new(),
+                public_from: 0,
+                archived: None,
                 is_torn: false,
                 is_extended: false
             })
@@ -348,6 +422,50 @@ mod tests {
             let mut tail = Tail::new(1000);
             tail.begin(bad);
             assert_eq!(tail.into_place(), None);
+        }
+    }
+
+    #[test]
+    fn a_replicas_writes_keep_their_offsets_through_a_failover() {
+        let end = 100 + 2 * SET.len() + 7;
+        for (has_backup, offset, continues) in
+            [(true, end, true), (true, end + 1, false), (false, end, false)]
+        {
+            let mut tail = Tail { has_backup, ..Tail::new(1000) };
+            say(&mut tail, b'a', 100, false);
+            [&b"#+~ own\r\n"[..], b"#+~ 7\r\n"].into_iter().for_each(|line| tail.line(line));
+            tail.command(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n");
+            tail.command(SET);
+            tail.line(format!("#+~ id {}\r\n", "b".repeat(40)).as_bytes());
+            tail.command(SET);
+            say(&mut tail, b'b', offset, false);
+            let place = tail.into_place().unwrap();
+            let ends =
+                Vec::from_iter(place.earlier.iter().map(|it| (it.id[0], it.offset as usize)));
+            let expected = match continues {
+                true => {
+                    ([&[b'\n'; 7], SET, SET].concat(), vec![(b'a', end - SET.len())], end as u64)
+                }
+                false => Default::default(),
+            };
+            assert_eq!((place.tail, ends, place.public_from), expected);
+        }
+    }
+
+    #[test]
+    fn what_the_archive_lacks_is_kept_while_all_of_it_fits() {
+        let line = b"#+ping redoubt-archived:270\r\n";
+        let end = 10_000 * SET.len() + stream_command(line).unwrap().len();
+        for (extension, kept) in [(1 << 20, end - 270), (100_000, 1000)] {
+            let mut tail = Tail { has_backup: true, ..Tail::new(1000) };
+            say(&mut tail, b'a', 0, true);
+            for count in 0..10_000 {
+                tail.review_bound(|_| extension);
+                tail.command(SET);
+                (count == 20).then(|| tail.line(line));
+            }
+            say(&mut tail, b'a', end, true);
+            assert_eq!(tail.into_place().unwrap().tail.len(), kept);
         }
     }
 
