@@ -235,6 +235,15 @@ impl Dataset {
         Ok(())
     }
 
+    /// The reply to a command in database 0.
+    pub fn query(&mut self, words: &[&str]) -> Result<resp::Value> {
+        let (mut commands, mut parser) = (Vec::new(), resp::ReplyParser::new());
+        resp::encode_command(&mut commands, words);
+        self.apply(&Record { time: self.reached, offset: 0, db: Some(0), commands: &commands })?;
+        parser.feed(self.reply.bytes());
+        parser.next().ok().flatten().context("it has no reply")
+    }
+
     fn run(&mut self, db: usize, args: &Args<'_>) -> Result<()> {
         let Some(command) = data_command(args) else { return self.run_server_command(args) };
         ensure!(command.spec.arity_fits(args.len()), "wrong number of arguments");

@@ -8,7 +8,10 @@
 //! - `follow`, `restore`, `report`: the subcommands. `servers` is their view of a group or cluster.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)] // This crate is a tool, with sockets, files and threads.
 
+#[expect(missing_docs, reason = "only the hidden module `audit` shows its types")]
 mod archive;
+#[doc(hidden)]
+pub mod audit;
 mod cli;
 mod dataset;
 mod follow;

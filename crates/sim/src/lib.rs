@@ -27,10 +27,12 @@
 //! | [`settings`] | changes of users and settings, and the check that a revoked login never returns |
 //! | [`machines`] | groups of `redoubt node`, from their founding on |
 //! | [`shards`] | the same with `--shards`: resizing, spares and zones |
+//! | `archive` | their backup, with a faulty store and a checker |
 //! | `lasting` | a fault of one machine that never heals, for both of those |
 //! | [`pauses`] | how long their clients wait when a machine fails |
 //! | [`traffic`] | bus traffic of clusters too large for whole nodes |
 
+mod archive;
 pub mod chaos;
 mod check;
 pub mod client;

@@ -43,6 +43,9 @@ impl Scene {
             self.hosts = all[..count].into();
             self.start_all();
             self.wait_until_whole()?;
+            if count == 1 && self.world.archive.is_some() && self.world.prng.chance(30) {
+                self.restart_during_outage(2)?;
+            }
         }
         if self.world.prng.chance(30) {
             // That leaves the master on the machine without a vote.

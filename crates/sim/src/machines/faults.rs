@@ -63,7 +63,7 @@ impl Scene {
     pub(super) fn wait_for_exit(&mut self, hosts: &[HostId]) -> Result<(), String> {
         let has_ended = self
             .world
-            .run_until(12_000, |world| hosts.iter().all(|host| !world.sim.is_alive(*host)));
+            .run_until(17_000, |world| hosts.iter().all(|host| !world.sim.is_alive(*host)));
         if has_ended { Ok(()) } else { Err(format!("{hosts:?} did not exit")) }
     }
 

@@ -3,6 +3,7 @@
 //! The operator runs the real `redoubt group`, but repairs no fault. There must never be a second group, the clients' history must be linearizable, every acknowledged change must
 //! hold on every machine, and no revoked login may return.
 
+mod backups;
 mod beginnings;
 mod clients;
 mod faults;
@@ -33,12 +34,19 @@ const DIR: &str = "/data";
 const RECOVERY_MS: u64 = 40_000;
 
 /// The simulator's counterpart of the binary's `redoubt node`.
-pub(crate) fn serve(arguments: &str) -> ! {
+pub(crate) fn serve(arguments: &str, follower: Option<crate::archive::Setup>) -> ! {
     let args: Vec<String> = arguments.split_whitespace().map(String::from).collect();
     let options = service::Options::parse(&args, &[], &|_| Err("no file".into()));
     let options = options.unwrap_or_else(|why| panic!("invalid arguments: {why}"));
-    let start = || service::start(options).inspect(|it| os::process::retain(it.role().clone()));
-    os::process::exit(runtime::process::run(start).unwrap_or_else(|why| panic!("{why}")).into());
+    let mut stop_follower = None;
+    let code = runtime::process::run(|| {
+        service::start(options).inspect(|service| {
+            os::process::retain(service.role().clone());
+            stop_follower = follower.map(|it| it.follow(service.role().clone()));
+        })
+    });
+    stop_follower.into_iter().for_each(|stop| stop());
+    os::process::exit(code.unwrap_or_else(|why| panic!("{why}")).into());
 }
 
 /// What a running machine says of itself.
@@ -206,10 +214,12 @@ impl Scene {
         if audit.acknowledged == 0 {
             return Err("no write was acknowledged".into());
         }
+        self.world.audit_backup(&data)?;
         self.check_changes()
     }
 
     fn play(&mut self) -> Result<(), String> {
+        self.add_backup();
         self.add_clients();
         match self.world.prng.below(10) {
             0..=2 => self.grow()?,
@@ -217,12 +227,16 @@ impl Scene {
             _ => self.found(),
         }
         self.wait_until_whole()?;
+        if self.world.prng.chance(80) {
+            self.world.wait_for_archive()?;
+        }
         for _ in 0..self.world.prng.between(2, 3) {
             self.disturb()?;
         }
         self.wait_until_whole()?;
         self.test_promise()?;
         self.wait_until_whole()?;
+        self.strain_backup()?;
         self.audit()
     }
 }

@@ -101,6 +101,7 @@ impl Scene {
         let data = self.read_all(host)?;
         let audit = self.world.audit_against(&data);
         audit.anomaly().map_or(Ok(()), Err)?;
+        self.world.audit_backup(&data)?;
         if audit.acknowledged == 0 { Err("no write was acknowledged".into()) } else { Ok(()) }
     }
 }

@@ -139,9 +139,15 @@ impl Scene {
     }
 
     fn play(&mut self, episodes: &[episodes::Episode]) -> Result<(), String> {
+        self.arguments += &self.world.add_backup();
+        std::mem::take(&mut self.hosts)
+            .into_iter()
+            .for_each(|(host, zone)| self.configure(host, zone));
         self.add_clients();
         self.found()?;
         let messages = self.add_subscribers();
+        self.settle()?;
+        self.world.wait_for_archive()?;
         for episode in episodes {
             self.settle()?;
             self.world.note(format!("episode {episode:?}"));
@@ -150,6 +156,11 @@ impl Scene {
         }
         self.settle()?;
         self.audit_messages(&messages)?;
+        if self.world.prng.chance(15) {
+            self.world.step_all_clocks(7_200_000);
+            self.world.run_ms(3000);
+            self.world.step_all_clocks(-7_200_000);
+        }
         self.audit()
     }
 }

@@ -44,6 +44,7 @@ pub struct World {
     pub(crate) machines: Vec<Machine>,
     pub(crate) checks: Checks,
     pub(crate) report: Report,
+    pub(crate) archive: Option<crate::archive::Backup>,
     seed: u64,
     violations: Vec<String>,
     timers: BTreeMap<u64, Vec<Action>>,
@@ -69,6 +70,7 @@ impl World {
             machines: Vec::new(),
             checks: Checks::default(),
             report: Report::default(),
+            archive: None,
             violations: Vec::new(),
             timers: BTreeMap::new(),
         };

@@ -182,7 +182,11 @@ impl World {
             text = super::outsiders::without_refusals(&text);
         }
         self.checks.started(host);
-        self.sim.spawn(host, "main", move || serve(program, text));
+        let follower = self.follower_for(host);
+        self.sim.spawn(host, "main", move || match program {
+            Program::Machine => crate::machines::serve(&text, follower),
+            _ => serve(program, text),
+        });
     }
 
     /// Allows the current process to end with this code. Zero is always allowed.
@@ -255,9 +259,6 @@ fn has_file(program: Program) -> bool {
 
 /// The simulator's counterpart of the binary's `main`.
 fn serve(program: Program, text: String) {
-    if program == Program::Machine {
-        crate::machines::serve(&text);
-    }
     let instance = runtime::Instance::new("");
     if program == Program::Router {
         let options = <router::Options as clap::Parser>::try_parse_from(text.split_whitespace());
