@@ -3,6 +3,8 @@
 //! A PING to the data port can wait behind a large value, or for a lost packet. So when the master is late, the sentinel on the
 //! master's machine is asked too. That *witness* has its own port, connection and threads.
 //!
+//! Each timeout counts from the last reply, because a data node that catches up still owes the replies to old PINGs.
+//!
 //! | the witness | the master is down after |
 //! |---|---|
 //! | is silent too | the [`AutoTimeout`] |
@@ -103,6 +105,15 @@ pub(crate) fn answered(c: &Core, m: &mut Master, peer: &str, age_ms: impl Fn(&st
 
 /// Asks the witness if that is due, and judges the master.
 pub(crate) fn judge(c: &mut Core, m: &mut Master) -> Option<Verdict> {
+    judge_by_witness(c, m).or_else(|| {
+        let link = c.link(m.node.link);
+        let (answered_at, owed_since) = (link.last_ok, link.down_clock?);
+        (is_on(c, m) && owed_since < answered_at && !c.io.due(answered_at, m.down_after))
+            .then_some(Verdict::NodeIsHeldUp)
+    })
+}
+
+fn judge_by_witness(c: &mut Core, m: &mut Master) -> Option<Verdict> {
     end_silence(c, m);
     let link = c.link(m.node.link);
     let owed_since = link.down_clock.filter(|_| link.ever_up && is_on(c, m))?.max(link.last_pong);

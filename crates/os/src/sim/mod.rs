@@ -391,6 +391,11 @@ impl Simulation {
         self.kernel().network.filters.insert((client, server, port));
     }
 
+    /// Undoes every [`Self::filter_port`].
+    pub fn clear_filters(&mut self) {
+        self.kernel().network.filters.clear();
+    }
+
     /// The directions that drop packets.
     pub fn cuts(&self) -> Vec<(HostId, HostId)> {
         self.kernel().network.cuts.iter().copied().collect()

@@ -2,6 +2,18 @@
 
 use super::*;
 
+impl Scene {
+    fn hold_up_master(&mut self, seconds: &'static str) {
+        let addr = SocketAddr::new(self.world.sim.ip(self.hosts[0]), 6380);
+        let operator = self.world.operator();
+        self.world.sim.spawn(operator, "command", move || {
+            let mut connection = Connection::open(addr, RECOVERY_MS).unwrap();
+            connection.call(&["AUTH", PASSWORD]).unwrap();
+            _ = connection.call(&["DEBUG", "SLEEP", seconds]);
+        });
+    }
+}
+
 #[test]
 fn a_timeout_that_was_set_keeps_its_meaning() {
     for shape in [Group, Shard] {
@@ -84,13 +96,8 @@ fn the_same_stall_causes_no_second_failover() {
 fn a_data_node_that_is_held_up_has_longer_than_a_silent_machine() {
     for (seconds, is_replaced) in [("3", false), ("8", true)] {
         let mut scene = Scene::with_options(1, Group, "--enable-debug-command yes");
-        let (master, operator) = (scene.hosts[0], scene.world.operator());
-        let addr = SocketAddr::new(scene.world.sim.ip(master), 6380);
-        scene.world.sim.spawn(operator, "command", move || {
-            let mut connection = Connection::open(addr, RECOVERY_MS).unwrap();
-            connection.call(&["AUTH", PASSWORD]).unwrap();
-            _ = connection.call(&["DEBUG", "SLEEP", seconds]);
-        });
+        let master = scene.hosts[0];
+        scene.hold_up_master(seconds);
         let since_us = scene.world.now_us();
         scene.world.run_ms(10_000);
         let ms = scene.pause_ms(since_us, &[]);
@@ -111,4 +118,18 @@ fn a_closed_data_port_takes_the_ordinary_timeout() {
     scene.world.run_ms(4000);
     let ms = scene.pause_ms(since_us, &[master]);
     assert!((900..1500).contains(&ms), "{}{ms} ms", scene.world.log_text());
+}
+
+#[test]
+fn a_data_node_that_answers_again_is_not_judged_by_the_pings_that_waited() {
+    let mut scene = Scene::with_options(1, Group, "--enable-debug-command yes");
+    let master = scene.hosts[0];
+    scene.hold_up_master("3.7");
+    // Only the first PING reaches the node before it wakes.
+    scene.world.run_ms(300);
+    scene.hosts[1..].iter().for_each(|host| scene.world.sim.filter_port(*host, master, 6380));
+    scene.world.run_ms(3200);
+    scene.world.sim.clear_filters();
+    scene.world.run_ms(3000);
+    assert!(scene.world.lines(None, "+sdown").is_empty(), "{}", scene.world.log_text());
 }
