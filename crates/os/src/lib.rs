@@ -3,7 +3,7 @@
 //! | module | covers |
 //! |---|---|
 //! | [`time`], [`sys`] | monotonic, boot and wall clocks; randomness; Linux-specific calls |
-//! | [`fs`] | files and directories |
+//! | [`fs`], [`privacy`] | files and directories; who may read them |
 //! | [`context`] | the directory and other state that a thread passes on to new threads |
 //! | [`net`] | blocking TCP and name resolution |
 //! | [`mio`] | non-blocking sockets and polling |
@@ -31,6 +31,7 @@ pub mod memory;
 pub mod mio;
 pub mod mpsc;
 pub mod net;
+pub mod privacy;
 pub mod process;
 pub mod signal_hook;
 #[cfg(feature = "sim")]

@@ -4,6 +4,7 @@ mod copies;
 
 pub use copies::{Copies, forget};
 
+use os::privacy::Holds;
 use os::sync::{Condvar, Mutex, MutexGuard};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -20,7 +21,7 @@ pub fn replace(path: &Path, text: &[u8], secret: bool) -> io::Result<()> {
     let mode = match os::fs::metadata(path) {
         Ok(meta) if !secret => meta.permissions().mode() & 0o777,
         Ok(meta) => meta.permissions().mode() & 0o700,
-        Err(_) if secret => 0o600,
+        Err(_) if secret => Holds::Secrets.mode(),
         Err(_) => 0o644,
     };
     match copies::track(path, text, mode, rename_over) {
@@ -43,7 +44,7 @@ pub fn replace_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
 
 /// Like [`replace_atomically`], for a file that only its owner may read.
 pub fn replace_secret_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
-    copies::track(path, text, 0o600, rename_over).and_then(|()| sync_dir_of(path))
+    copies::track(path, text, Holds::Secrets.mode(), rename_over).and_then(|()| sync_dir_of(path))
 }
 
 /// Makes the file's name durable.
@@ -99,7 +100,7 @@ fn in_place(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
     ));
     // Without a copy a crash in the next line would lose the file; with a read-only place for
     // copies we still have to try.
-    let kept = write_synced(&copy, &old, mode & 0o600).is_ok();
+    let kept = write_synced(&copy, &old, mode & Holds::Secrets.mode()).is_ok();
     file.write_all(text)?;
     file.set_len(text.len() as u64)?;
     file.sync_all()?;

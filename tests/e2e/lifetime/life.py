@@ -12,6 +12,7 @@ from lifetime.fleet import Fleet
 from lifetime.plan import ACTIONS
 from node_support import SETTLE
 from stored import pairs
+from private_files import readable_secrets
 
 SHAPES = ("one", "group", "shards", "move")
 
@@ -84,6 +85,12 @@ class Life:
         self.clients.disturbed.update(machines)
         if not self.is_redundant() and any(self.is_needed(machine) for machine in machines):
             self.clients.disturbed.update(self.machines)
+
+    def check_private_files(self):
+        passwords = {password for _, password in [*self.passwords.items(), *self.overlapping, *self.revoked]}
+        machines = [it for it in self.world.processes if hasattr(it, "data_port")]
+        roots = [self.fleet.archive, *(it.data for it in machines), *(it.dir / "log" for it in machines)]
+        assert readable_secrets(roots, passwords) == []
 
     def is_needed(self, machine):
         """Whether a group of one or two machines stops without this one. The older one has the only vote."""

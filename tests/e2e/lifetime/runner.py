@@ -53,6 +53,7 @@ def live(life, texts):
         life.backups.rehearse(life.backups.moments[-1])
         life.backups.archive.run("verify")
         life.clients.assert_no_failure()
+        life.check_private_files()
     except Exception as error:
         plan = ",".join(map(str, steps))
         variables = f"LIFETIME_SHAPES={life.shape} LIFETIME_SEEDS={life.seed} LIFETIME_PLAN='{plan}'"

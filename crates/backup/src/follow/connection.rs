@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use net::Stream;
+use os::privacy::Holds;
 use os::time::{Duration, Instant};
 use persistence::transfer::TransferDecoder;
 use topology::{Info, Master};
@@ -76,10 +77,11 @@ impl Connection {
         })
     }
 
-    /// A master sends password hashes in the group's settings, and perhaps in the replies that it keeps for routers.
     fn protect_hashes(&self, master: &Info) {
         let archive = &self.shared.archive;
-        if (master.has("group_settings") || master.has("replay_sessions"))
+        let has_replies = master.get("replication_mode") == "sync" || master.has("replay_sessions");
+        let holds = Holds::Stream { has_users: master.has("group_settings"), has_replies };
+        if holds.is_private()
             && archive.key.is_none()
             && let Err(error) = archive.store.make_private()
         {

@@ -1,5 +1,6 @@
 //! What only a store in a directory needs: noticing an unmounted share, file modes, and temporary files.
 
+use os::privacy::Holds;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -67,11 +68,11 @@ impl Directory {
         Ok(())
     }
 
-    /// Keeps other local users from reading snapshots and segments, present and future.
+    /// Keeps other local users from reading the objects, present and future. The index has the hashes of changed passwords.
     pub fn make_private(&self) -> Result<()> {
         self.check_attached()?;
         self.is_private.store(true, Relaxed);
-        for path in ["snapshots", "log"].map(|name| self.root.join(name)) {
+        for path in ["snapshots", "log", "index"].map(|name| self.root.join(name)) {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
             fs::set_permissions(&path, Permissions::from_mode(0o700))?;
         }
@@ -84,7 +85,10 @@ impl Directory {
     /// Gives a file the mode that keeps copies of it private too. Its directory protects it if that fails.
     pub(super) fn restrict(&self, name: &str) {
         if self.is_private.load(Relaxed) {
-            _ = fs::set_permissions(self.root.join(name), Permissions::from_mode(0o600));
+            _ = fs::set_permissions(
+                self.root.join(name),
+                Permissions::from_mode(Holds::Secrets.mode()),
+            );
         }
     }
 

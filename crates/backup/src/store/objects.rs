@@ -179,6 +179,7 @@ impl Store for Objects {
         {
             created = create(&(Arc::new(s3(bucket, false)?.build().map_err(flatten)?) as _));
         }
+        self.restrict(name);
         created.map_err(|error| match missing_feature(&error.to_string()) {
     Some(feature) => refusal(format!("{} does not support {feature}, which keep two followers from damaging the archive: {error}", self.location)),
     None => error,

@@ -109,7 +109,11 @@ pub(super) fn track(
 
 /// Keeps the text of a file from an earlier run, which may hold secrets.
 pub(super) fn note_read(path: &Path, text: &[u8]) {
-    update(path, |entry| _ = entry.contents.get_or_insert_with(|| (text.to_vec(), 0o600)));
+    update(path, |entry| {
+        _ = entry
+            .contents
+            .get_or_insert_with(|| (text.to_vec(), os::privacy::Holds::Secrets.mode()))
+    });
 }
 
 /// Call this before a state file is moved or deleted on purpose, or the file comes back.

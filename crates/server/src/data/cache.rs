@@ -9,6 +9,7 @@
 use config::AppendFsync;
 use node::Node;
 use os::fs::File;
+use os::privacy::Holds;
 use os::sys;
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -32,6 +33,12 @@ pub enum Wanted {
     SomeDay,
 }
 
+/// What a file holds that has part of this node's replication stream.
+pub fn stream_of(node: &Node) -> Holds {
+    let has_replies = node.in_sync().is_on() || node.replay().is_in_use();
+    Holds::Stream { has_users: node.group_settings().is_on(), has_replies }
+}
+
 /// A file that goes to disk while it is written, so that the end of it is no burst.
 pub struct SyncedFile {
     file: File,
@@ -52,9 +59,8 @@ impl SyncedFile {
 
     /// The same for the base of an AOF. A machine's base leaves space for the writes that go on meanwhile.
     pub fn create_base(node: &Node, path: &Path, in_steps: bool) -> io::Result<Self> {
-        // It carries the end of the replication stream, which has the group's password hashes.
-        let mode = if node.group_settings().is_on() { 0o600 } else { 0o666 };
-        let file = File::options().write(true).create(true).truncate(true).mode(mode).open(path)?;
+        // It carries the end of the replication stream.
+        let file = stream_of(node).create(path)?;
         // Some file systems report no free space although writes succeed.
         let free = node
             .aof()

@@ -3,6 +3,7 @@
 //! The file lies in the working directory, and has no name any more once it is open.
 
 use os::fs::{File, OpenOptions};
+use os::privacy::Holds;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use structures::crc64::crc64;
 
@@ -31,7 +32,7 @@ fn create(name: &str) -> io::Result<File> {
         .write(true)
         .create(true)
         .truncate(true)
-        .mode(0o600)
+        .mode(Holds::Secrets.mode())
         .open(&path)?;
     os::fs::remove_file(&path)?;
     Ok(file)

@@ -5,6 +5,7 @@ use crate::Options;
 use crate::file::{self, EARLIER_DIR};
 use group::wire::Found;
 use os::fs::{self, File};
+use os::privacy::Holds;
 use persistence::aof::Manifest;
 use runtime::state_file;
 use std::ffi::OsStr;
@@ -177,17 +178,19 @@ impl Plan {
     }
 
     pub fn copy(&self) -> io::Result<()> {
-        let write = |target: &Path, from: &mut dyn Read| {
+        let write = |target: &Path, mode: u32, from: &mut dyn Read| {
             target.parent().map_or(Ok(()), file::create_dir)?;
-            let mut file = File::create(target)?;
+            let mut file = Holds::CopyOf(mode).create(target)?;
             io::copy(from, &mut file)?;
             file.sync_all().and_then(|()| state_file::sync_dir_of(target))
         };
         for (path, target) in &self.copies {
-            write(target, &mut io::BufReader::with_capacity(1 << 20, File::open(path)?))?;
+            let mode =
+                std::os::unix::fs::PermissionsExt::mode(&os::fs::metadata(path)?.permissions());
+            write(target, mode, &mut io::BufReader::with_capacity(1 << 20, File::open(path)?))?;
         }
         let mut texts = self.texts.iter().filter(|(_, text)| !text.is_empty());
-        texts.try_for_each(|(target, text)| write(target, &mut &text[..]))
+        texts.try_for_each(|(target, text)| write(target, 0o666, &mut &text[..]))
     }
 }
 

@@ -198,13 +198,12 @@ impl Writer {
             }
         }
         self.collect_garbage();
-        if let Some(base) =
-            self.manifest.base.as_ref().filter(|_| self.node.group_settings().is_on())
-        {
-            // Releases up to 0.3.0 let others read it.
+        let holds = crate::data::cache::stream_of(&self.node);
+        if let Some(base) = self.manifest.base.as_ref().filter(|_| holds.is_private()) {
+            // An older release may have let others read it.
             let _ = os::fs::set_permissions(
                 self.files.part(&base.name),
-                PermissionsExt::from_mode(0o600),
+                PermissionsExt::from_mode(holds.mode()),
             );
         }
         let size = self.files.size(&self.manifest)?;

@@ -158,15 +158,7 @@ impl LinkDriver {
         let path =
             PathBuf::from(format!("temp-{}.{}.rdb", node.now().unix().secs(), os::process::id()));
         *self.tools.received.lock().unwrap_or_else(PoisonError::into_inner) = Some(path.clone());
-        // With `group-settings` the RDB has password hashes.
-        let mode = if node.group_settings().is_on() { 0o600 } else { 0o666 };
-        match os::fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(mode)
-            .open(&path)
-        {
+        match crate::data::cache::stream_of(node).create(&path) {
             Ok(file) => {
                 let validation = self.begin_validation(link, cause);
                 self.incoming = Some(Incoming::File { link, file, path, validation });

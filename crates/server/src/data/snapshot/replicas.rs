@@ -11,6 +11,7 @@ use crate::io::worker::Shared;
 use crate::log::{NOTICE, VERBOSE, WARNING};
 use node::Node;
 use os::fs::File;
+use os::privacy::Holds;
 use os::time::{Duration, Instant};
 use persistence::rdb::VERSION_FIELD_TIMES;
 use replication::{ConnId, JobId, MasterInput, RdbFilter, SnapshotMark, Transport};
@@ -314,8 +315,7 @@ fn by_file(
 ) -> io::Result<u64> {
     let node = &*shared.node;
     let temp = PathBuf::from(format!("temp-repl-{}.rdb", os::process::id()));
-    // It may hold password hashes.
-    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp);
+    let file = Holds::Secrets.create(&temp);
     let made = file.and_then(|file| {
         let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
         write_rdb(node, file, &how, give_up, started)?;
