@@ -215,7 +215,8 @@ impl MasterSide {
     fn begin_full(&mut self, now: MonoMs, id: ConnId) {
         self.stats.full += 1;
         if let Some(conn) = self.find(id) {
-            conn.filter.no_field_times = !conn.capa_rdb12;
+            // A tool that only stores the file need not be able to read it.
+            conn.filter.no_field_times = !(conn.capa_rdb12 || conn.rdb_only || conn.pre_psync);
         }
         self.become_replica(now, id, State::WaitStart { since: now });
         if self.upstream == Upstream::None {
