@@ -115,6 +115,10 @@ impl Archive {
 
     /// Stores an index, unless its generation exists.
     pub fn create_index(&self, index: &Index) -> Result<bool> {
+        if !index.rotations.is_empty() && self.key.is_none() {
+            // They have the hashes of passwords. A store that refuses this has refused it for the snapshots, with a warning.
+            _ = self.store.make_private("index");
+        }
         let format =
             if index.earlier.is_empty() { object::FORMAT } else { object::FORMAT_WITH_SERIES };
         let (name, json) = (Name::Index(index.generation).to_string(), serde_json::to_vec(index)?);

@@ -83,7 +83,8 @@ impl Connection {
         let holds = Holds::Stream { has_users: master.has("group_settings"), has_replies };
         if holds.is_private()
             && archive.key.is_none()
-            && let Err(error) = archive.store.make_private()
+            && let Err(error) =
+                ["snapshots", "log"].iter().try_for_each(|it| archive.store.make_private(it))
         {
             self.shared.fail(&format!("Other users may be able to read password hashes in the archive; use --key-file: {error:#}"));
         }

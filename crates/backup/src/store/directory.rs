@@ -4,7 +4,6 @@ use os::privacy::Holds;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
@@ -15,7 +14,6 @@ pub struct Directory {
     root: PathBuf,
     /// The device and inode of the directory that is known to hold the archive.
     attached: Mutex<Option<Inode>>,
-    is_private: AtomicBool,
 }
 
 /// The mount point of the file system that a path is on, or would be created on.
@@ -47,7 +45,7 @@ pub fn check_mounted(archive: &Path, note: &Path) -> Result<()> {
 
 impl Directory {
     pub fn new(root: &Path) -> Directory {
-        Directory { root: root.into(), attached: Mutex::default(), is_private: false.into() }
+        Directory { root: root.into(), attached: Mutex::default() }
     }
 
     pub fn inode(&self) -> Option<Inode> {
@@ -68,23 +66,26 @@ impl Directory {
         Ok(())
     }
 
-    /// Keeps other local users from reading the objects, present and future. The index has the hashes of changed passwords.
-    pub fn make_private(&self) -> Result<()> {
+    pub fn make_private(&self, directory: &str) -> Result<()> {
         self.check_attached()?;
-        self.is_private.store(true, Relaxed);
-        for path in ["snapshots", "log", "index"].map(|name| self.root.join(name)) {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+        let path = self.root.join(directory);
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+        if !self.is_private(directory) {
             fs::set_permissions(&path, Permissions::from_mode(0o700))?;
-        }
-        for file in fs::read_dir(self.root.join("snapshots"))?.flatten() {
-            self.restrict(&format!("snapshots/{}", file.file_name().display()));
+            for file in fs::read_dir(path)?.flatten() {
+                self.restrict(&format!("{directory}/{}", file.file_name().display()));
+            }
         }
         Ok(())
     }
 
+    fn is_private(&self, directory: &str) -> bool {
+        fs::metadata(self.root.join(directory)).is_ok_and(|it| it.mode() & 0o077 == 0)
+    }
+
     /// Gives a file the mode that keeps copies of it private too. Its directory protects it if that fails.
     pub(super) fn restrict(&self, name: &str) {
-        if self.is_private.load(Relaxed) {
+        if name.split_once('/').is_some_and(|(directory, _)| self.is_private(directory)) {
             _ = fs::set_permissions(
                 self.root.join(name),
                 Permissions::from_mode(Holds::Secrets.mode()),

@@ -70,8 +70,8 @@ pub trait Store: Send + Sync {
         Ok(())
     }
 
-    /// Keeps other local users from reading the objects, present and future.
-    fn make_private(&self) -> Result<()> {
+    /// Keeps other local users from reading a directory's objects, present and future.
+    fn make_private(&self, _directory: &str) -> Result<()> {
         Ok(())
     }
 

@@ -231,8 +231,8 @@ impl Store for Objects {
         self.directory.iter().try_for_each(|it| it.check_attached())
     }
 
-    fn make_private(&self) -> Result<()> {
-        self.directory.iter().try_for_each(|it| it.make_private())
+    fn make_private(&self, directory: &str) -> Result<()> {
+        self.directory.iter().try_for_each(|it| it.make_private(directory))
     }
 
     fn remove_unfinished(&self, directory: &str, is_unwanted: &dyn Fn(&str) -> bool) {
