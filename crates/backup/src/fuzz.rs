@@ -12,13 +12,14 @@ pub fn parsers(data: &[u8]) {
     let image = [b"redoubt-settings 1 stamp 1 2 3 offset 4 ", data, b" end"].concat();
     _ = [data, &image].map(crate::settings::Settings::parse);
     _ = (crate::restore::local::time_of(data), crate::cli::parse_slots(&text));
+    _ = (replication::Mark::parse(data), replication::BackupGaps::parse(data));
     for key in [None, Key::new(&[0; 32]).ok()] {
         if let Ok((_, contents)) = object::unpack(data, key.as_ref(), "name") {
             _ = contents.take(1 << 20).read_to_end(&mut Vec::new());
         }
     }
     for index in Index::parse(data).iter().flat_map(Index::each_series) {
-        _ = (index.spans(), index.newest());
+        _ = (index.spans(), index.newest(), index.gaps());
         index.flushes().iter().for_each(|event| _ = index.point_before(event));
     }
     let (mut chain, mut segment, mut recorder) =

@@ -31,6 +31,8 @@ pub struct RdbFilter {
     pub no_field_times: bool,
     /// Add the group's settings, which hold password hashes. Only a peer that shares them keeps its RDB private.
     pub with_settings: bool,
+    /// Leave out the replies that are kept for routers, which can hold password hashes. Only a replica has a use for them.
+    pub exclude_replies: bool,
 }
 
 impl RdbFilter {

@@ -215,8 +215,10 @@ impl MasterSide {
     fn begin_full(&mut self, now: MonoMs, id: ConnId) {
         self.stats.full += 1;
         if let Some(conn) = self.find(id) {
-            // A tool that only stores the file need not be able to read it.
-            conn.filter.no_field_times = !(conn.capa_rdb12 || conn.rdb_only || conn.pre_psync);
+            // A tool that only stores the file need not be able to read it, and does not keep it private.
+            let is_tool = conn.rdb_only || conn.pre_psync;
+            conn.filter.no_field_times = !(conn.capa_rdb12 || is_tool);
+            conn.filter.exclude_replies = is_tool;
         }
         self.become_replica(now, id, State::WaitStart { since: now });
         if self.upstream == Upstream::None {

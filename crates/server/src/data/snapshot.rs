@@ -454,7 +454,10 @@ fn write_rdb_from<W: Outlet>(
             true => {
                 group_settings =
                     node.group_settings().for_snapshot().filter(|_| filter.with_settings);
-                let marked = node.replay().copy_at(take_mark);
+                let marked = match filter.exclude_replies {
+                    true => (take_mark(), None),
+                    false => node.replay().copy_at(take_mark),
+                };
                 scripts = node.copy_of_scripts();
                 marked
             }
