@@ -17,14 +17,18 @@ BOOT = """
     install "$1" root/usr/bin/redoubt
     mount -t tmpfs tmpfs /run/systemd 2>/dev/null || true
     exec systemd-nspawn --quiet --boot --register=no --keep-unit --link-journal=no --resolv-conf=off --console=pipe \
-        --machine="$2" --directory=root --network-namespace-path="/run/netns/$2" systemd.unit=basic.target
+        --machine="$2" --directory=root --network-namespace-path="/run/netns/$2" ${3:+--bind="$3:/shared"} \
+        systemd.unit=basic.target
 """
 
 
 class Machine:
-    """Boots at a new address of the world's network. `prepare` runs before the package is configured."""
+    """Boots at a new address of the world's network. `prepare` runs before the package is configured.
 
-    def __init__(self, world, prepare="true"):
+    The directory `shared` appears as /shared.
+    """
+
+    def __init__(self, world, prepare="true", shared=""):
         tool("systemd-nspawn")
         self.host = world.network.host()
         self.ip, name = self.host.ip, self.host.namespace
@@ -32,8 +36,9 @@ class Machine:
         log = world.dir / f"{name}.log"
         with open(log, "wb") as output:
             self.process = subprocess.Popen(
-                ["unshare", "--mount", "sh", "-ec", BOOT, "-", redoubt_binary(), name], cwd=world.dir / name,
-                stdin=subprocess.DEVNULL, stdout=output, stderr=output, preexec_fn=_die_with_parent,
+                ["unshare", "--mount", "sh", "-ec", BOOT, "-", redoubt_binary(), name, shared],
+                cwd=world.dir / name, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
+                preexec_fn=_die_with_parent,
             )
         self.pid = None
         world.background(self)

@@ -112,8 +112,8 @@ def test_the_units_run_with_the_sample_files(world):
 class NodeUnits:
     """The machines of Getting started. `shell` is the reader's, on the first."""
 
-    def __init__(self, world):
-        self.world, self.machines = world, [Machine(world) for _ in range(3)]
+    def __init__(self, world, **options):
+        self.world, self.machines = world, [Machine(world, **options) for _ in range(3)]
         self.shell = self.machines[0]
         self.addresses = {f"10.0.0.{number}": machine.ip for number, machine in enumerate(self.machines, 1)}
 
@@ -204,14 +204,49 @@ def test_three_machines_run_the_node_unit(world):
     assert set(state.split()) == {"ExecMainStatus=78", "ActiveState=failed"}
 
     group.start()
-    # This restarts each unit. The machines share no file system here, so each writes an archive of its own.
-    (allow_directory,) = blocks("docs/guide/backups.md", "A shared directory")
     for count, machine in enumerate(group.machines, 1):
         assert machine.run("REDISCLI_AUTH=secret redoubt cli incr restarts") == f"{count}\n"
-        machine.run(f"systemctl reload redoubt-node\n{allow_directory.body}")
+        machine.run("systemctl reload redoubt-node; systemctl restart redoubt-node")
         group.wait_whole()
     assert group.shell.run("REDISCLI_AUTH=secret redoubt cli get restarts") == "3\n"
+
+
+def test_the_machines_serve_while_the_backups_share_is_away(world):
+    """A bind mount stands in for NFS. Its server is down while `export` is missing."""
+    (export := world.dir / "server/export").mkdir(parents=True)
+    group = NodeUnits(world, shared=export.parent)
+    group.start()
+    _, recipe = blocks("docs/guide/backups.md", "A shared directory")
+    unit = "[Unit]\nAssertPathExists=/shared/export\n[Mount]\nWhat=/shared/export\nWhere=/mnt/backups\nOptions=bind\n"
+
+    def on_each(script):
+        return [machine.run(script) for machine in group.machines]
+
+    def write(key):
+        wait_output(group.shell, f"{group.login}\nredoubt cli set {key} 1", "OK")
+
+    for machine in group.machines:
+        # The machines share one tree of cgroups.
+        own = f"{unit}Slice=share{machine.pid}.slice\n"
+        machine.run("cat > /etc/systemd/system/mnt-backups.mount; systemctl start mnt-backups.mount", own)
+        machine.run(recipe.body)
+        group.wait_whole()
     wait_backed_up(group.shell, "redoubt backup list /mnt/backups/orders")
+    on_each("systemctl stop mnt-backups.mount; systemctl is-active redoubt-node")
+    write("unmounted")
+    export.rename(down := export.with_name("down"))
+    on_each("systemctl stop redoubt-node")
+    on_each("systemctl start redoubt-node")
+    write("restarted")
+    wait_output(group.shell, "journalctl --unit=redoubt-node", "/mnt/backups is not mounted")
+    assert on_each("ls -A /mnt/backups") == [""] * 3
+
+    down.rename(export)
+    on_each("systemctl start mnt-backups.mount")
+    restore = "redoubt backup restore /mnt/backups/orders --output /tmp/out.rdb --replace"
+    wait_output(group.shell, restore, "Wrote 2 keys")
+    assert json.loads(group.shell.run("redoubt backup list /mnt/backups/orders --json"))["gaps"] == []
+    assert on_each("systemctl stop mnt-backups.mount; ls -A /mnt/backups") == [""] * 3
 
 
 class ThreeMachines:

@@ -181,7 +181,8 @@ fn stop_backup(mut child: Child) {
             "The backup could not finish its last write to the archive. `redoubt backup list` shows the newest point.",
         );
     }
-    _ = (child.kill(), child.wait());
+    // No wait follows, because a process that writes to a hung file system cannot end.
+    _ = child.kill();
 }
 
 fn start_backup(options: &Options, service: &Handle<Service>) -> io::Result<Option<Child>> {
