@@ -100,13 +100,13 @@ class S3(Process):
 
     bucket = "backups"
 
-    def __init__(self, world, data=None, args=()):
+    def __init__(self, world, data=None, args=(), actions=("Admin", "Read", "Write", "List")):
         super().__init__(world, "seaweedfs", "s3", f"s3-{len(world.processes)}", [], args=args)
         self.data = data or self.dir
         self.ports = {part: free_port() for part in ("master", "volume", "filer")} | {"s3": self.port}
         credentials = {"accessKey": "tester", "secretKey": "secret-of-the-test"}
         identities = [
-            {"name": "tester", "credentials": [credentials], "actions": ["Admin", "Read", "Write", "List"]},
+            {"name": "tester", "credentials": [credentials], "actions": list(actions)},
             {"name": "anonymous", "actions": ["Admin"]},
         ]
         self.config_path.write_text(json.dumps({"identities": identities}))

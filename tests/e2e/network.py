@@ -5,6 +5,7 @@ import fcntl
 import heapq
 import itertools
 import os
+import queue
 import random
 import select
 import shutil
@@ -29,6 +30,8 @@ class Proxy:
         self.hold.set()
         # After so many more bytes the rest goes slowly, until this is None again.
         self.slow_after = None
+        # Seconds by which each piece of data is late. Pieces do not wait for each other.
+        self.delay = 0
         self.pairs = []
         # The first bytes from each socket, and a test for the sockets whose bytes vanish.
         self.greetings, self.loses = {}, lambda end: False
@@ -56,9 +59,27 @@ class Proxy:
             for source, sink in ((client, server), (server, client)):
                 threading.Thread(target=self._pump, args=(source, sink), daemon=True).start()
 
+    def _pieces(self, source):
+        received = iter(lambda: source.recv(1 << 16), b"")
+        if not self.delay:
+            yield from received
+            return
+        under_way = queue.SimpleQueue()
+
+        def receive():
+            with contextlib.suppress(OSError):
+                for data in received:
+                    under_way.put((time.monotonic() + self.delay, data))
+            under_way.put(None)
+
+        threading.Thread(target=receive, daemon=True).start()
+        for due, data in iter(under_way.get, None):
+            time.sleep(max(0, due - time.monotonic()))
+            yield data
+
     def _pump(self, source, sink):
         try:
-            while data := source.recv(1 << 16):
+            for data in self._pieces(source):
                 self.hold.wait()
                 self.greetings.setdefault(source, data[:64])
                 if self.loses(source) or self.loses(sink):

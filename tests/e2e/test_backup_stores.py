@@ -2,12 +2,15 @@
 
 import json
 import random
+import re
 import threading
+import urllib.parse
 
 import pytest
 
-from backup_support import RECOVERY, Archive, Follower, contents
+from backup_support import RECOVERY, S3, Archive, Follower, contents
 from harness import PRODUCT, wait_until
+from manual import blocks
 from mock_s3 import MockS3
 from test_backup_follow import is_whole
 from test_backup_restore import archived
@@ -38,6 +41,47 @@ def test_an_error_without_a_body_is_retried(world):
     source.cmd("SET", "a", 1)
     follower.wait_log("can be written again")
     assert restored(world, archive) == contents([source])
+
+
+def test_a_commit_lists_only_the_last_generations(world):
+    """In a versioned bucket, a listing has to pass the delete marker of each generation after its start."""
+    s3 = MockS3(world)
+    Archive(world, s3=s3).follow(world.server(PRODUCT))
+    wait_commits(s3, 12)
+    generation, lengths = None, []
+    for method, path, _ in wait_commits(s3, 3):
+        path = urllib.parse.unquote(path)
+        if method == "PUT" and "/index/" in path:
+            generation = int(re.search(r"index/(\d+)", path)[1])
+        elif generation and "list-type" in path and "index/" in path:
+            start = re.search(r"start-after=[^&]*index/(\d+)", path)
+            lengths.append(generation - int(start[1] if start else 0))
+    assert lengths and max(lengths) <= 11 < generation
+
+
+@pytest.mark.full
+def test_the_manuals_policy_suffices_in_a_versioned_bucket(world):
+    policy, lifecycle, _ = blocks("docs/guide/backups.md", "Set up a bucket")
+    assert json.loads(lifecycle.body)["Rules"][0]["Filter"] == {"Prefix": "orders/"}
+    s3, source, policy = S3(world, actions=()), world.server(PRODUCT), json.loads(policy.body)
+    # SeaweedFS attaches no policy to a user from its configuration file, so the bucket gets it.
+    policy["Statement"][0]["Principal"] = "*"
+    assert s3.request("PUT", f"{s3.bucket}?policy", json.dumps(policy).encode()) == 204
+    versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    assert s3.request("PUT", f"{s3.bucket}?versioning", versioning) == 200
+    outside = Follower(Archive(world, "s3://backups/other", s3), source)
+    assert outside.wait_exit() == 1 and "AccessDenied" in outside.log()
+
+    # The snapshots are large enough for multipart uploads.
+    source.cmd("SET", "noise", random.Random(1).randbytes(20 << 20))
+    archive = Archive(world, "s3://backups/orders", s3)
+    follower = archive.follow(source, "--keep", "2s", "--snapshot-every", "2s")
+    first = archive.list()["snapshots"][0]
+    source.cmd("SET", "a", 1)
+    wait_until(lambda: archive.list()["snapshots"][0]["name"] != first["name"], "a snapshot expires", RECOVERY, 0.5)
+    archive.wait_current()
+    assert follower.stop() == 0 and "AccessDenied" not in follower.log()
+    assert restored(world, archive) == contents([source]) and "intact" in archive.run("verify")
 
 
 @pytest.mark.full

@@ -18,7 +18,6 @@ class Moment:
     series: int
     time: int
     data: dict
-    machine_count: int
 
 
 class Backups:
@@ -29,7 +28,7 @@ class Backups:
 
     def record(self, data):
         """The load must be paused."""
-        self.moments.append(Moment(self.series, moment(), data, len(self.fleet.machines)))
+        self.moments.append(Moment(self.series, moment(), data))
 
     def wait_past(self, time):
         def is_past():
@@ -37,16 +36,6 @@ class Backups:
             assert listing["number"] <= self.series, "the archive takes the group for another"
             return listing["number"] == self.series and (listing["newest"] or 0) >= time
         wait_until(is_past, f"series {self.series} of the archive reaches {time}", RECOVERY, 0.2)
-
-    def wait_recorded(self):
-        """For a crash of all machines, which may cost the archive its last interval."""
-        self.wait_past(self.moments[-1].time)
-
-    def wait_if_unfollowed(self):
-        """For a stop of all machines. After a change of master that no follower has seen, it leaves a gap."""
-        may_have_new_master = any(it.machine_count > 1 for it in self.moments[-2:])
-        if may_have_new_master and not self.writers():
-            self.wait_recorded()
 
     def writers(self):
         """The machine whose child process writes the archive, unless that is changing."""

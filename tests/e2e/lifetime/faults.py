@@ -34,7 +34,6 @@ def stay_away(life, step, machine, durations=(0, 0, BRIEF, LONG, LONG, ISOLATED)
 
 def crash_together(life, machines):
     """None sees another one fail. No copy loses a write, so a loss may be announced but must not happen."""
-    life.backups.wait_recorded()
     life.disturb(*life.machines)
     life.may_announce_loss = True
     for machine in machines:

@@ -80,8 +80,9 @@ class Life:
 
     def disturb(self, *machines):
         """Until the end of the step, the clients of these machines may notice."""
-        if set(machines) == set(self.machines):
-            self.backups.wait_if_unfollowed()
+        # The machines of older releases do not keep the log that the archive lacks.
+        if set(machines) == set(self.machines) and any(it.kind != PRODUCT for it in machines):
+            self.backups.wait_past(self.backups.moments[-1].time)
         self.clients.disturbed.update(machines)
         if not self.is_redundant() and any(self.is_needed(machine) for machine in machines):
             self.clients.disturbed.update(self.machines)
