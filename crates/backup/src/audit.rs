@@ -10,6 +10,7 @@ use resp::Value;
 use crate::archive::Archive;
 pub use crate::archive::{Gap, Index, Span};
 use crate::dataset::{Build, Dataset};
+use crate::restore::naming::Place;
 use crate::store::Store;
 
 /// The newest index, if there is one.
@@ -17,7 +18,7 @@ pub fn index(store: Arc<dyn Store>) -> Result<Option<Index>> {
     Archive { store, key: None }.find_index(0)
 }
 
-/// The lists of database 0 at a time, or at the newest point, as LRANGE gives them.
+/// The lists of the first three databases at a time, or at the newest point, under the names that a router's clients use.
 pub fn lists(store: Arc<dyn Store>, time: Option<i64>) -> Result<BTreeMap<String, Value>> {
     let (archive, progress) = (Archive { store, key: None }, ProgressBar::hidden());
     let (index, mut found) = (archive.index()?, BTreeMap::new());
@@ -27,12 +28,18 @@ pub fn lists(store: Arc<dyn Store>, time: Option<i64>) -> Result<BTreeMap<String
         let base = part.bases().next().context("no snapshot precedes it")?;
         let mut data = Dataset::of_snapshot(&archive, &index, base, Build::default(), &progress)?;
         data.replay(&archive, &index, (part.chain, base), part.is_beyond(), &progress)?;
-        for key in topology::items(&data.query(&["KEYS", "*"])?).iter().map(topology::text) {
-            let slot = stdx::key_hash_slot(key.as_bytes());
-            let holders = point.holders.iter().rfind(|(first, _)| *first <= slot);
-            let rank = holders.and_then(|(_, parts)| parts.iter().position(|it| *it == at));
-            if let Some((rank, list)) = rank.zip(data.query(&["LRANGE", &key, "0", "-1"]).ok()) {
-                found.insert((std::cmp::Reverse(rank), key), list);
+        for db in 0..3 {
+            for key in topology::items(&data.query(db, &["KEYS", "*"])?).iter().map(topology::text)
+            {
+                let slot = stdx::key_hash_slot(key.as_bytes());
+                let holders = point.holders.iter().rfind(|(first, _)| *first <= slot);
+                let rank = holders.and_then(|(_, parts)| parts.iter().position(|it| *it == at));
+                if let Some((rank, list)) =
+                    rank.zip(data.query(db, &["LRANGE", &key, "0", "-1"]).ok())
+                {
+                    let (_, name) = Place::of(index.source.is_cluster, db as usize, key.as_bytes());
+                    found.insert((std::cmp::Reverse(rank), name.escape_ascii().to_string()), list);
+                }
             }
         }
     }

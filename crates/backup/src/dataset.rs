@@ -235,11 +235,11 @@ impl Dataset {
         Ok(())
     }
 
-    /// The reply to a command in database 0.
-    pub fn query(&mut self, words: &[&str]) -> Result<resp::Value> {
+    /// The reply to a command.
+    pub fn query(&mut self, db: u32, words: &[&str]) -> Result<resp::Value> {
         let (mut commands, mut parser) = (Vec::new(), resp::ReplyParser::new());
         resp::encode_command(&mut commands, words);
-        self.apply(&Record { time: self.reached, offset: 0, db: Some(0), commands: &commands })?;
+        self.apply(&Record { time: self.reached, offset: 0, db: Some(db), commands: &commands })?;
         parser.feed(self.reply.bytes());
         parser.next().ok().flatten().context("it has no reply")
     }

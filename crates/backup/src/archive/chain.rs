@@ -341,7 +341,7 @@ impl Chain {
     }
 
     /// What the master said last before `time` and first after it.
-    pub fn slots_around(&self, time: i64) -> Option<[&Slots; 2]> {
+    pub fn claims_around(&self, time: i64) -> Option<[&Claim; 2]> {
         let passes = || self.claims.chunk_by(|earlier, later| earlier.until < later.from);
         let mut reaching = passes().filter(|it| it.last().is_some_and(|it| it.until >= time));
         let has_begun = |claims: &&[Claim]| claims[0].from <= time;
@@ -353,7 +353,7 @@ impl Chain {
         let at = claims.partition_point(|claim| claim.until < time);
         let after = claims.get(at)?;
         let before = if after.from <= time { after } else { &claims[at.saturating_sub(1)] };
-        Some([&before.slots, &after.slots])
+        Some([before, after])
     }
 
     /// Forgets the snapshots before the last one that precedes `cutoff` and is `keep_ms` old, and what only they needed.

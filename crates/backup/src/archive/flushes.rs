@@ -48,7 +48,8 @@ impl Share {
         // A flush may precede the chain's first sample, or follow its last.
         let ends = chain.claims.first().zip(chain.claims.last());
         let claims = ends.and_then(|(first, last)| {
-            chain.slots_around(flush.time.max(first.from).min(last.until))
+            let around = chain.claims_around(flush.time.max(first.from).min(last.until))?;
+            Some(around.map(|claim| &claim.slots))
         });
         let slots = claims.map(|[before, after]| common(&before.owned, &after.owned).collect());
         Share { chain: chain.id, flush, slots: slots.unwrap_or_default() }

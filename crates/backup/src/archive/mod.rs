@@ -3,6 +3,7 @@
 mod chain;
 mod cipher;
 mod flushes;
+mod holders;
 mod index;
 pub mod object;
 mod order;
@@ -21,13 +22,14 @@ use bytes::Bytes;
 pub use chain::{Chain, Flush, Position, Ranges, Routed, Slots, Snapshot, merged};
 pub use cipher::Key;
 pub use flushes::FlushEvent;
+pub use holders::has as has_slot;
 #[cfg(test)]
 pub use index::Writer;
 pub use index::{Id, Index, Name};
 pub use order::Gap;
 pub use record::Record;
 pub use series::{ADDRESS, Identity};
-pub use timeline::{Part, Point, Span, has as has_slot};
+pub use timeline::{Part, Point, Span};
 
 use crate::refusal;
 use crate::store::{Store, Unavailable};

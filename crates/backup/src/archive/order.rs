@@ -67,7 +67,11 @@ impl Index {
                 && later.start() <= later.end()
                 && (later.start() < chain.end() - SETBACK_MS || later.end() < chain.end())
                 && claims.is_none_or(|(last, first)| {
-                    later.idle_ms < chain.idle_ms && last.slots.overlaps(&first.slots)
+                    // A shard that ran beside this one may have handed it slots.
+                    let began_later = later.snapshots[0].age_ms <= chain.idle_ms;
+                    began_later
+                        && later.idle_ms < chain.idle_ms
+                        && last.slots.overlaps(&first.slots)
                 })
         })
     }
@@ -80,7 +84,14 @@ impl Index {
             let next = self.backdated_successors(chain).next()?;
             Some(Gap { from: chain.end() + 1, to: next.start() - 1 })
         });
-        let between = between.filter(|gap| gap.from <= gap.to && Some(gap.to) < newest);
+        // Before a cluster has slots, it has no history to miss.
+        let has_begun = |gap: &Gap| {
+            let mut claims = self.chains.iter().flat_map(|chain| &chain.claims);
+            !self.source.is_cluster
+                || claims.any(|it| it.from < gap.from && !it.slots.owned.is_empty())
+        };
+        let between =
+            between.filter(|gap| gap.from <= gap.to && Some(gap.to) < newest && has_begun(gap));
         let mut gaps = Vec::from_iter(between.chain(hidden));
         gaps.sort_by_key(|gap| gap.to);
         gaps.dedup_by_key(|gap| gap.to);

@@ -340,3 +340,66 @@ fn the_newest_point_has_the_last_write_of_a_shard_whose_clock_is_ahead() {
         assert_eq!(newest(&index(vec![low.clone(), high])), [(0, 900), (1, end)].into());
     }
 }
+
+/// A master of three whose claims were sampled at these times. It knows of no slot while it owns `None`.
+fn one_of_three(serial: u64, claims: &[(i64, Option<(u16, u16)>)]) -> Chain {
+    let mut chain = chain(serial, claims[0].0, claims[claims.len() - 1].0);
+    for &(time, owned) in claims {
+        let (assigned, owned) = (Vec::from_iter(owned.map(|_| (0, 99))), Vec::from_iter(owned));
+        chain.note_slots(time, &Slots { owned, open: Vec::new(), assigned, masters: 3 });
+    }
+    chain
+}
+
+#[test]
+fn a_node_that_knows_no_slots_makes_no_point() {
+    let owner = one_of_three(0, &[(100, Some((0, 99))), (200, Some((0, 99)))]);
+    let index = index(vec![owner, one_of_three(1, &[(300, None), (400, None)])]);
+    assert_eq!((spans(&index), index.newest()), (vec![(100, 200, true)], Some(200)));
+}
+
+#[test]
+fn a_founding_is_no_gap() {
+    let low = one_of_three(0, &[(100, None), (380, None), (600, Some((0, 49)))]);
+    let high = one_of_three(1, &[(100, None), (350, None), (600, Some((50, 99)))]);
+    let index = index(vec![low, high]);
+    assert_eq!(spans(&index), [(100, 350, true), (351, 599, false), (600, 600, true)]);
+}
+
+#[test]
+fn a_slot_has_no_gap_although_its_masters_show_the_move_at_other_times() {
+    let claims = |serial, [before, after]: [(u16, u16); 2], [last, first]: [i64; 2]| {
+        let all = [(100, before), (last, before), (first, after), (900, after)];
+        one_of_three(serial, &all.map(|(time, owned)| (time, Some(owned))))
+    };
+    let (giving, taking) = ([(0, 49), (0, 39)], [(50, 99), (40, 99)]);
+    for (gave, took) in [([300, 400], [200, 500]), ([200, 500], [300, 400])] {
+        let index = index(vec![claims(0, giving, gave), claims(1, taking, took)]);
+        assert_eq!(spans(&index), [(100, 200, true), (201, 499, false), (500, 900, true)]);
+    }
+    let via_third = index(vec![claims(0, giving, [200, 300]), claims(1, taking, [500, 600])]);
+    assert_eq!(via_third.gaps(), [Gap { from: 201, to: 599 }]);
+}
+
+#[test]
+fn a_shard_that_gave_slots_to_an_unfollowed_one_is_not_its_successor() {
+    let taker = shard(0, &[(100, (90, 99), None), (200, (50, 99), None), (3000, (50, 99), None)]);
+    let giver = shard(1, &[(100, (0, 89), None), (200, (0, 49), None), (5000, (0, 49), None)]);
+    let mut index = index(vec![taker, giver]);
+    index.age(2900, &[Id(1, 0), Id(1, 1)].into());
+    index.age(2000, &[Id(1, 1)].into());
+    assert_eq!((index.gaps(), index.point(1000).unwrap().is_exact), (vec![], true));
+}
+
+#[test]
+fn the_newest_point_follows_the_correction_of_every_shards_clock() {
+    let corrected = |serial, owned, at| {
+        let mut chain = shard(serial, &[(100, owned, None), (HOUR, owned, None)]);
+        chain.position.offset = 50;
+        chain.note_slots(at, &chain.claims[0].slots.clone());
+        chain.reach(at);
+        chain
+    };
+    let index = index(vec![corrected(0, (0, 49), 5400), corrected(1, (50, 99), 5300)]);
+    assert_eq!(newest(&index), [(0, 5400), (1, 5300)].into());
+}

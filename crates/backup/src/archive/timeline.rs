@@ -1,7 +1,6 @@
 //! Which moments an index can rebuild, and from which chains.
 //!
-//! In a cluster, each slot needs a chain. While a slot moves, two masters have keys of it: a half-made copy or leftovers
-//! must not count, but the keys of a migration that goes key by key must. The masters' claims decide, in [`holders`].
+//! In a cluster, each slot needs a chain. The masters' claims decide which, in [`Evidence`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,8 +8,9 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::Record;
-use super::chain::{Chain, Ranges, Slots, Snapshot};
+use super::chain::{Chain, Snapshot};
 use super::flushes::FlushEvent;
+use super::holders::{Evidence, has};
 use super::index::Index;
 
 const SLOTS: u16 = keyspace::SLOTS;
@@ -80,33 +80,6 @@ pub struct Span {
     pub exact: bool,
 }
 
-pub fn has(ranges: &Ranges, slot: u16) -> bool {
-    ranges.get(ranges.partition_point(|range| range.1 < slot)).is_some_and(|range| range.0 <= slot)
-}
-
-/// Which of the chains, given by their claims around a moment, hold a slot's keys then, and whether that is certain.
-/// `None` if a chain is missing.
-fn holders(claims: &[[&Slots; 2]], slot: u16) -> Option<(Vec<usize>, bool)> {
-    let owns = |at: usize| claims[at].map(|slots| has(&slots.owned, slot));
-    let is_open = |at: usize| claims[at].iter().any(|slots| has(&slots.open, slot));
-    let mut all: Vec<usize> = (0..claims.len()).collect();
-    if let Some(&owner) = all.iter().find(|&&at| owns(at) == [true; 2] && !is_open(at)) {
-        return Some((vec![owner], true));
-    }
-    if all.iter().all(|&at| owns(at) == [false; 2]) {
-        let is_assigned = claims.iter().flatten().any(|slots| has(&slots.assigned, slot));
-        return (!is_assigned).then(|| (Vec::new(), true));
-    }
-    let involved = all.iter().filter(|&&at| owns(at) != [false; 2] || is_open(at)).count();
-    if involved < 2 && claims.iter().flatten().any(|slots| slots.masters > claims.len()) {
-        return None;
-    }
-    let is_certain = all.iter().all(|&at| owns(at)[0] == owns(at)[1]);
-    // The steady owner first, then the one that gains the slot, then the one that loses it.
-    all.sort_by_key(|&at| Reverse((owns(at)[1], owns(at)[0])));
-    Some((all, is_certain))
-}
-
 impl Index {
     /// How to rebuild a moment; `None` if the archive does not cover it.
     pub fn point(&self, time: i64) -> Option<Point<'_>> {
@@ -134,9 +107,11 @@ impl Index {
         });
         let (mut table, mut is_exact) = (Vec::new(), !is_repeated);
         if self.source.is_cluster {
-            let claims = parts.iter().map(|part| part.chain.slots_around(part.time));
-            let claims: Vec<_> = claims.collect::<Option<_>>()?;
-            let ranges = claims.iter().flatten().flat_map(|s| [&s.owned, &s.open, &s.assigned]);
+            let claims = parts.iter().map(|part| part.chain.claims_around(part.time));
+            let evidence =
+                Evidence { time, claims: claims.collect::<Option<_>>()?, chains: &self.chains };
+            let said = evidence.claims.iter().flatten().map(|claim| &claim.slots);
+            let ranges = said.flat_map(|it| [&it.owned, &it.open, &it.assigned]);
             let edges = ranges
                 .chain(&self.scope)
                 .flatten()
@@ -145,10 +120,12 @@ impl Index {
                 let (parts, is_certain) = match &self.scope {
                     Some(scope) if !has(scope, slot) => (Vec::new(), true),
                     // The slots of a lost shard are not empty for a reader who asks for them, but unknown.
-                    Some(_) if !claims.iter().any(|[before, _]| has(&before.owned, slot)) => {
+                    Some(_)
+                        if !evidence.claims.iter().any(|[it, _]| has(&it.slots.owned, slot)) =>
+                    {
                         return None;
                     }
-                    _ => holders(&claims, slot)?,
+                    _ => evidence.holders(slot)?,
                 };
                 table.push((slot, parts));
                 is_exact &= is_certain;
@@ -203,7 +180,11 @@ impl Index {
         let common = times.find_map(|time| self.point_among(chains.iter().copied(), time));
         let followed = chains.iter().filter(|chain| chain.idle_ms == last.idle_ms);
         let ends = Vec::from_iter(followed.map(|chain| Part::at(chain, chain.end())));
-        let is_near = |point: &Point<'_>| ends.iter().all(|it| it.time - point.time <= TOGETHER_MS);
+        let is_near = |point: &Point<'_>| {
+            // One master's clock may have been set back a moment before another's.
+            point.parts.iter().all(|it| *it.chain.pass(it.time).end() == u64::MAX)
+                && ends.iter().all(|it| it.time - point.time <= TOGETHER_MS)
+        };
         if common.as_ref().is_some_and(is_near) { common } else { self.assemble(ends).or(common) }
     }
 

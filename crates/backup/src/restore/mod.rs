@@ -7,7 +7,7 @@ mod file;
 pub(crate) mod local;
 mod merge;
 mod moment;
-mod naming;
+pub(crate) mod naming;
 mod overlaps;
 mod pipeline;
 mod plan;

@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Unix milliseconds at the start of a simulation.
 const START_MS: i64 = 1_700_000_000_000;
 const CATCH_UP_MS: u64 = 90_000;
+/// A shard that has given its last slots away keeps its machines for up to this long.
+const RELEASE_MS: i64 = 5000;
 /// Random moments that are restored, beside the ends of each span.
 const MOMENTS: usize = 6;
 
@@ -29,6 +31,8 @@ pub struct Seen {
     /// The newest point of each generation.
     points: BTreeSet<i64>,
     gaps: Vec<Gap>,
+    /// Every gap that an index has had, with that index and the true time. They are judged at the end.
+    sightings: Vec<(Gap, Index, i64)>,
     /// Each change of the members, with its true time.
     members: Vec<(i64, Members)>,
     /// Shortly before a clock was first wrong. Later times need not be true.
@@ -80,21 +84,31 @@ impl World {
             return Err(format!("the group has begun a second series: {index:?}"));
         }
         for gap in index.gaps().into_iter().filter(|gap| !seen.gaps.contains(gap)) {
-            let cause = self.cause_of(gap, seen).ok_or_else(|| {
-                let (from, to) = (gap.from - START_MS, gap.to - START_MS);
-                format!("the archive has a gap from {from} to {to} ms, although the log was kept: {index:?}")
-            })?;
-            self.report.count(&format!("gaps in the archive: {cause}"), 1);
+            seen.sightings.push((gap, index.clone(), true_time(self.now_us())));
         }
         seen.points.extend(index.newest().filter(|_| seen.stepped_at.is_none()));
         (seen.gaps, seen.index) = (index.gaps(), index);
         Ok(())
     }
 
-    fn cause_of(&self, gap: Gap, seen: &Seen) -> Option<&'static str> {
-        let is_true = |time: &i64| (START_MS..=true_time(self.now_us())).contains(time);
+    fn judge_gaps(&mut self) -> Result<(), String> {
+        let seen = &self.backup_state().seen;
+        let causes = seen.sightings.iter().map(|(gap, index, seen_at)| {
+            self.cause_of(*gap, *seen_at, seen).ok_or_else(|| {
+                let (from, to) = (gap.from - START_MS, gap.to - START_MS);
+                format!("the archive has a gap from {from} to {to} ms, although the log was kept: {index:?}")
+            })
+        });
+        for cause in causes.collect::<Result<Vec<_>, _>>()? {
+            self.report.count(&format!("gaps in the archive: {cause}"), 1);
+        }
+        Ok(())
+    }
+
+    fn cause_of(&self, gap: Gap, seen_at: i64, seen: &Seen) -> Option<&'static str> {
+        let is_true = |time: &i64| (START_MS..=seen_at).contains(time);
         let from = Some(gap.from).filter(is_true).or(seen.stepped_at)?;
-        let to = Some(gap.to).filter(is_true).unwrap_or(true_time(self.now_us()));
+        let to = Some(gap.to).filter(is_true).unwrap_or(seen_at);
         // A card is a moment behind its data node.
         let lines =
             || self.log.iter().filter(|it| (from - 500..=to).contains(&true_time(it.at_us)));
@@ -106,14 +120,17 @@ impl World {
         };
         let at = |time| seen.members.partition_point(|it| it.0 <= time).saturating_sub(1);
         let (before, after) = (&seen.members[at(from)].1, &seen.members[at(to + 500)].1);
+        let last = &seen.members[at(to + RELEASE_MS)].1;
+        let lasts = |shard: &Option<ShardId>| {
+            shard.is_none() || [before, last].iter().all(|all| all.values().any(|it| it == shard))
+        };
         let has_holder = |shard: &Option<ShardId>| {
             let stays = |host: &HostId| before[host] == *shard && after.get(host) == Some(shard);
-            before.keys().any(|host| stays(host) && !has_synced(*host))
+            lasts(shard) && before.keys().any(|host| stays(host) && !has_synced(*host))
         };
         let mut shards = seen.members[at(from)..=at(to + 500)].iter().flat_map(|it| it.1.values());
         let lost = shards.find(|shard| !has_holder(shard))?;
-        let lasts = [before, after].iter().all(|all| all.values().any(|it| it == lost));
-        Some(if lasts || lost.is_none() { "full syncs" } else { "a shard began or ended" })
+        Some(if lasts(lost) { "full syncs" } else { "a shard began or ended" })
     }
 
     /// Repairs the store, and waits until the archive has reached the present.
@@ -144,6 +161,7 @@ impl World {
             return Err(format!("the verdict misses {:?}", self.backup_state().seen.gaps));
         }
         self.observe_backup();
+        self.judge_gaps()?;
         let Backup { seen, options, .. } = self.backup_state();
         let oldest = true_time(self.now_us()) - options.keep.as_millis() as i64;
         if let Some(lost) = seen.points.range(oldest..).find(|it| seen.index.point(**it).is_none())
@@ -182,8 +200,7 @@ impl World {
         let lists = audit::lists(bucket.observer(), time).map_err(|why| format!("{why:#}"))?;
         let true_moment = time.filter(|time| seen.stepped_at.is_none_or(|at| *time < at));
         for (key, last) in data {
-            let stored = lists.iter().find(|(name, _)| name.rsplit('}').next() == Some(key));
-            let list = match stored.map(|(_, list)| Outcome::of(list)) {
+            let list = match lists.get(key).map(Outcome::of) {
                 Some(Outcome::Read(list)) => list,
                 _ => Vec::new(),
             };
