@@ -55,10 +55,12 @@ impl Evidence<'_> {
 
     fn is_unassigned(&self, slot: u16) -> bool {
         let denies = |pair: &[&Claim; 2]| pair.iter().all(|it| !has(&it.slots.assigned, slot));
-        // A node that has just been started or reset knows of no slot.
-        let has_owner = self.claims.iter().flatten().any(|it| !it.slots.owned.is_empty());
+        // A node that has just been started or reset knows of no slot, and may know of no other master.
+        let mut said = self.claims.iter().flatten().map(|claim| &claim.slots);
+        let has_owner = said.clone().any(|it| !it.owned.is_empty());
+        let has_all = said.all(|it| it.masters <= self.claims.len());
         (has_owner && self.claims.iter().all(denies))
-            || (self.claims.iter().any(denies) && !self.was_assigned(slot, self.time))
+            || (has_all && self.claims.iter().any(denies) && !self.was_assigned(slot, self.time))
     }
 
     /// A master has gained or lost the slot between two claims. True if the archive shows that the other side of that move

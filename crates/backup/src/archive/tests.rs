@@ -354,15 +354,19 @@ fn one_of_three(serial: u64, claims: &[(i64, Option<(u16, u16)>)]) -> Chain {
 #[test]
 fn a_node_that_knows_no_slots_makes_no_point() {
     let owner = one_of_three(0, &[(100, Some((0, 99))), (200, Some((0, 99)))]);
-    let index = index(vec![owner, one_of_three(1, &[(300, None), (400, None)])]);
+    let mut index = index(vec![one_of_three(1, &[(50, None), (400, None)]), owner]);
     assert_eq!((spans(&index), index.newest()), (vec![(100, 200, true)], Some(200)));
+    index.chains[0].claims[0].slots.masters = 1;
+    assert_eq!(index.newest(), Some(200));
+    index.chains = vec![one_of_three(1, &[(50, None), (400, None)])];
+    assert_eq!(index.newest(), None, "the owner's snapshot is still on its way");
 }
 
 #[test]
 fn a_founding_is_no_gap() {
     let low = one_of_three(0, &[(100, None), (380, None), (600, Some((0, 49)))]);
     let high = one_of_three(1, &[(100, None), (350, None), (600, Some((50, 99)))]);
-    let index = index(vec![low, high]);
+    let index = index(vec![low, high, one_of_three(2, &[(100, None), (600, None)])]);
     assert_eq!(spans(&index), [(100, 350, true), (351, 599, false), (600, 600, true)]);
 }
 
