@@ -119,6 +119,8 @@ def test_the_files_of_a_server_have_everything(world):
             assert piped.returncode == 1 and b"IDMP/IDMPAUTO can be used only with" in piped.stdout + piped.stderr
             lacking = readers.expected.items() - contents(target).items()
             assert {key for key, _ in lacking} == {"db0 i", "db0 renamed"}, "only the streams with IDMP differ"
+            wrapped = b"MULTI\r\nXADD other IDMP p m 1-1 f v\r\nEXEC\r\n"
+            assert b"IDMP" in call(redoubt_binary(), "cli", "-p", target.port, "--pipe", input=wrapped).stderr
             source.cmd("BGREWRITEAOF")
             wait_until(lambda: not (source.dir / "appendonlydir" / part.name).exists(), "the AOF is rewritten")
 

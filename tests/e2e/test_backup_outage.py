@@ -70,8 +70,9 @@ def test_a_rolling_restart_during_an_outage_leaves_no_gap(world, shape):
         machine.start()
         wait_copies(group)
     for machine in group.machines:
-        info = machine.at(machine.data_port, "INFO", "replication")
-        assert int(info.split("backup_unarchived_bytes:")[1].split()[0]) > len(moments) * 3 << 20
+        samples = scrape(machine, login=f":{PASSWORD}")
+        kept, limit = (value(samples, f"redoubt_backup_unarchived{it}_bytes") for it in ("", "_limit"))
+        assert len(moments) * 3 << 20 < kept < limit
     repair(s3, archive)
     assert (archive.list()["gaps"], len(archive.list()["snapshots"])) == ([], 1)
     for count, until in enumerate(moments, 1):

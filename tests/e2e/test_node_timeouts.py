@@ -28,7 +28,9 @@ def with_defaults(world, shape, *args):
 
 def field(machine, section, name):
     lines = machine.at(machine.data_port, "INFO", section).splitlines()
-    return dict(line.split(":", 1) for line in lines if ":" in line)[name]
+    fields = dict(line.split(":", 1) for line in lines if ":" in line)
+    assert name in fields, (machine.name, lines)
+    return fields[name]
 
 
 @pytest.mark.parametrize("shape", ["three", "shards"])

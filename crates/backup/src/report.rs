@@ -117,6 +117,9 @@ fn list_points(index: &Index, damaged: &[(i64, i64)], now: i64) {
             row(kind, from, to);
         }
     }
+    for (from, to) in index.chains.iter().flat_map(|chain| chain.corrections()) {
+        say!("clock     {}  a clock was set back to this time from {}", show(to), show(from));
+    }
     let flushes = index.flushes();
     for (at, event) in flushes.iter().enumerate().take(FLUSHES_SHOWN).rev() {
         say!("flush     {}  {}; --before-flush={}", show(event.time), event.name(), at + 1);

@@ -307,10 +307,13 @@ impl Chain {
 
     /// The master's clock has skipped the times between these two.
     pub fn note_leap(&mut self, from: i64, to: i64) {
+        if to - from <= SETBACK_MS {
+            return;
+        }
+        self.note_inexact(from, to);
         // Without a setback, no earlier record can have such a time.
-        if !self.setbacks.is_empty() && to - from > SETBACK_MS && self.leaps.len() < NOTES_MAX {
+        if !self.setbacks.is_empty() && self.leaps.len() < NOTES_MAX {
             self.leaps.push((self.position.offset, from, to));
-            self.note_inexact(from, to);
         }
     }
 

@@ -43,6 +43,13 @@ impl Chain {
         self.setbacks.iter().filter(|it| it.0 >= offset).map(|it| it.1).fold(time, i64::min)
     }
 
+    /// Each setback of the clock: the latest time that it may have shown before, and the time that it was set to.
+    pub fn corrections(&self) -> impl Iterator<Item = (i64, i64)> {
+        self.setbacks.iter().filter_map(|&(_, to)| {
+            Some((self.inexact.iter().find(|span| (span.0..=span.1).contains(&to))?.1, to))
+        })
+    }
+
     /// The first moment that can be rebuilt from a snapshot.
     pub fn time_of(&self, snapshot: &Snapshot) -> i64 {
         self.ordered_time(snapshot.offset, snapshot.time)

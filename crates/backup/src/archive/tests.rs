@@ -407,3 +407,14 @@ fn the_newest_point_follows_the_correction_of_every_shards_clock() {
     let index = index(vec![corrected(0, (0, 49), 5400), corrected(1, (50, 99), 5300)]);
     assert_eq!(newest(&index), [(0, 5400), (1, 5300)].into());
 }
+
+#[test]
+fn times_that_a_clock_has_skipped_are_inexact() {
+    let mut chain = chain(0, 100, 1000);
+    chain.note_leap(1500, HOUR);
+    chain.reach(HOUR + 9000);
+    chain.position.offset = 50;
+    chain.reach(10_000);
+    assert_eq!(Vec::from_iter(chain.corrections()), [(HOUR + 9000, 10_000)]);
+    assert_eq!(spans(&index(vec![chain])), [(100, 1499, true), (1500, 10_000, false)]);
+}

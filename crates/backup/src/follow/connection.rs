@@ -83,6 +83,7 @@ impl Connection {
         let holds = Holds::Stream { has_users: master.has("group_settings"), has_replies };
         if holds.is_private()
             && archive.key.is_none()
+            && archive.store.check_attached().is_ok()
             && let Err(error) =
                 ["snapshots", "log"].iter().try_for_each(|it| archive.store.make_private(it))
         {

@@ -154,6 +154,10 @@ fn warn_of_time(index: &Index, moment: Moment, point: &Point<'_>) {
         say!(
             "Warning: this time is from a clock that was set back later, so the archive has newer data."
         );
+    } else if moment.time().is_some_and(|time| super::moment::was_ahead(index, time)) {
+        say!(
+            "Warning: a clock has been set back from a later time than the given one. This point has everything that was written while that clock was ahead."
+        );
     } else if point.is_repeated && moment.time().is_some() {
         say!(
             "Warning: this time is inexact: it occurred twice, because a clock was set back. This is its second occurrence."

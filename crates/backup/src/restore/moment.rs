@@ -66,6 +66,12 @@ impl Moment {
         let newest = last.time;
         let time = match self {
             Moment::Newest => return Ok((last, format!("{}, the newest point", show(newest)))),
+            Moment::At(time) if was_ahead(index, time) && index.point(time).is_none() => bail!(
+                "{} is after the archive's newest point, {}. A clock has been set back from a later time, and what was written \
+                 while it was ahead cannot be chosen by time. `redoubt backup list` shows the correction, and any flush in that period",
+                show(time),
+                show(newest)
+            ),
             Moment::At(time) => time,
             Moment::Before(time) => index.newest_until(time.min(newest)).unwrap_or(time),
             Moment::BeforeFlush(_) => return before_flush(index, self.flush(index, db), newest),
@@ -89,6 +95,12 @@ impl Moment {
             _ => bail!("{} is after the archive's newest point, {}", show(time), show(newest)),
         }
     }
+}
+
+/// Whether a time lies between the newest point and what a clock showed before it was set back.
+pub fn was_ahead(index: &Index, time: i64) -> bool {
+    let mut corrections = index.chains.iter().flat_map(|chain| chain.corrections());
+    index.newest() < Some(time) && corrections.any(|(from, _)| time <= from)
 }
 
 fn before_flush(

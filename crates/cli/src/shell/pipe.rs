@@ -106,6 +106,16 @@ pub fn run(options: &Options) -> Result<ExitCode, Failure> {
             io::stderr().write_all(&[text, &b"\n"[..]].concat())?;
             errors += 1;
         }
+        // As in redis-cli, these count neither as errors nor for the exit status.
+        if let Answer::List(_, items) = &answer {
+            for item in items {
+                if let Answer::Error(text) = item {
+                    io::stderr().write_all(
+                        &[b"Failed inside a transaction: ", &text[..], b"\n"].concat(),
+                    )?;
+                }
+            }
+        }
         if answer.text() == Some(&magic[..]) && !answer.is_error() {
             // The words of the sender come first.
             while !done.load(Ordering::Acquire) {

@@ -243,6 +243,11 @@ impl Metrics {
                 "redoubt_backup_last_gap_age_seconds",
                 "Time since the last such span ended; -1 if there is none.",
             ),
+            (
+                "redoubt_backup_unarchived_bytes",
+                "Log that this node keeps because the archive lacks it.",
+            ),
+            ("redoubt_backup_unarchived_limit_bytes", "How much of that log this node can keep."),
         ] {
             if let Some(value) = info.number(name.trim_start_matches("redoubt_")) {
                 self.gauge(name, help, &[group], value);
