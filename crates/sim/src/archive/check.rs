@@ -86,7 +86,9 @@ impl World {
         for gap in index.gaps().into_iter().filter(|gap| !seen.gaps.contains(gap)) {
             seen.sightings.push((gap, index.clone(), true_time(self.now_us())));
         }
-        seen.points.extend(index.newest().filter(|_| seen.stepped_at.is_none()));
+        // The shards of a newest point may end at different times, and no time names such a point.
+        let newest = index.newest().filter(|it| index.point(*it).is_some());
+        seen.points.extend(newest.filter(|_| seen.stepped_at.is_none()));
         (seen.gaps, seen.index) = (index.gaps(), index);
         Ok(())
     }
