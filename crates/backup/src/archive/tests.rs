@@ -379,7 +379,11 @@ fn a_slot_has_no_gap_although_its_masters_show_the_move_at_other_times() {
     let (giving, taking) = ([(0, 49), (0, 39)], [(50, 99), (40, 99)]);
     for (gave, took) in [([300, 400], [200, 500]), ([200, 500], [300, 400])] {
         let index = index(vec![claims(0, giving, gave), claims(1, taking, took)]);
-        assert_eq!(spans(&index), [(100, 200, true), (201, 499, false), (500, 900, true)]);
+        let (last, first) = (gave[0], took[1]);
+        assert_eq!(
+            spans(&index),
+            [(100, last, true), (last + 1, first - 1, false), (first, 900, true)]
+        );
     }
     let via_third = index(vec![claims(0, giving, [200, 300]), claims(1, taking, [500, 600])]);
     assert_eq!(via_third.gaps(), [Gap { from: 201, to: 599 }]);
