@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::holders::has;
 use super::index::{Id, Name};
 
 /// A step back of the master's clock that is smaller than this goes unnoticed.
@@ -87,7 +88,7 @@ pub struct Slots {
     pub open: Ranges,
     /// Slots that any master owns.
     pub assigned: Ranges,
-    /// Masters that have not failed.
+    /// Masters that have not failed. [`Chain::note_foreign`] sets the highest value, which no archive can cover.
     pub masters: usize,
 }
 
@@ -341,6 +342,28 @@ impl Chain {
                 self.claims.push(Claim { from: time, until: time, slots: slots.clone() });
             }
         }
+    }
+
+    /// The master lacked these slots at some point between two samples. If it owned one at both, that slot has been at an unknown
+    /// master meanwhile, so no moment in between is restorable.
+    pub fn note_foreign(&mut self, ranges: &Ranges, last: i64, next: i64) {
+        let Some(at) = self.claims.iter().rposition(|claim| claim.from <= next) else { return };
+        let (Some([before, _]), claim) = (self.claims_around(last), self.claims[at].clone()) else {
+            return;
+        };
+        let is_kept =
+            |slot: &u16| has(&before.slots.owned, *slot) && has(&claim.slots.owned, *slot);
+        if claim.slots.masters == usize::MAX {
+            return;
+        }
+        let Some(slot) = ranges.iter().flat_map(|it| it.0..=it.1).find(is_kept) else { return };
+        let slots = Slots { open: vec![(slot, slot)], masters: usize::MAX, ..claim.slots.clone() };
+        let parts = [
+            Claim { until: last, ..claim.clone() },
+            Claim { from: next, until: next, slots },
+            Claim { from: next + 1, ..claim },
+        ];
+        self.claims.splice(at..=at, parts.into_iter().filter(|it| it.from <= it.until));
     }
 
     /// What the master said last before `time` and first after it.

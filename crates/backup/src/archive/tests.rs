@@ -422,3 +422,13 @@ fn times_that_a_clock_has_skipped_are_inexact() {
     assert_eq!(Vec::from_iter(chain.corrections()), [(HOUR + 9000, 10_000)]);
     assert_eq!(spans(&index(vec![chain])), [(100, 1499, true), (1500, 10_000, false)]);
 }
+
+#[test]
+fn a_slot_that_left_and_returned_between_two_samples_makes_a_gap() {
+    let steady = |serial, owned| shard(serial, &[(100, owned, None), (9000, owned, None)]);
+    let mut index = index(vec![steady(0, (0, 49)), steady(1, (50, 99))]);
+    index.chains[0].note_foreign(&vec![(50, 60)], 1000, 8000);
+    assert_eq!(spans(&index), [(100, 9000, true)], "an import that has failed changes nothing");
+    (0..2).for_each(|_| index.chains[0].note_foreign(&vec![(40, 49)], 1000, 8000));
+    assert_eq!(spans(&index), [(100, 1000, true), (8001, 9000, true)]);
+}

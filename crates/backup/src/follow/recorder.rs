@@ -59,6 +59,12 @@ impl Recorder {
             Some(Mark::BackupOff) => position.mark = None,
             _ => {}
         }
+        if let (Some(&(_, last)), Some(next)) = (chain.samples.last(), self.ahead.front())
+            && !unit.foreign.is_empty()
+            && next.time - last > EXACT_MS
+        {
+            chain.note_foreign(&unit.foreign, last, next.time);
+        }
         let offset = chain.position.offset + unit.bytes;
         if unit.has_write {
             let (time, db) = (self.time_of_write(chain, offset, arrival), chain.position.db);

@@ -43,6 +43,16 @@ fn true_time(us: u64) -> i64 {
     START_MS + (us / 1000) as i64
 }
 
+/// Whether a gap ends with the first snapshot of a shard that took its slots from one that was followed throughout.
+fn awaits_new_shard(gap: Gap, index: &Index) -> bool {
+    let mut new = index.chains.iter().filter(|chain| chain.start() == gap.to + 1);
+    new.any(|new| {
+        let lasting = index.chains.iter().filter(|chain| chain.end() > gap.to);
+        let mut before = lasting.filter_map(|chain| chain.claims_around(gap.from - 1));
+        before.any(|[it, _]| new.claims.first().is_some_and(|own| own.slots.overlaps(&it.slots)))
+    })
+}
+
 impl World {
     fn backup_state(&self) -> &Backup {
         self.archive.as_ref().expect("the scene has a backup")
@@ -96,7 +106,8 @@ impl World {
     fn judge_gaps(&mut self) -> Result<(), String> {
         let seen = &self.backup_state().seen;
         let causes = seen.sightings.iter().map(|(gap, index, seen_at)| {
-            self.cause_of(*gap, *seen_at, seen).ok_or_else(|| {
+            let unseen = || awaits_new_shard(*gap, index).then_some("a new shard had no snapshot yet");
+            self.cause_of(*gap, *seen_at, seen).or_else(unseen).ok_or_else(|| {
                 let (from, to) = (gap.from - START_MS, gap.to - START_MS);
                 format!("the archive has a gap from {from} to {to} ms, although the log was kept: {index:?}")
             })
