@@ -278,7 +278,10 @@ impl Chain {
     pub fn distrust_from(&mut self, offset: u64) {
         if offset <= self.position.offset {
             self.samples.retain(|sample| sample.0 < offset);
-            let trusted = self.samples.last().map_or(0, |sample| sample.1);
+            // Unless a cut has discarded it, the last write is the successor's too.
+            let is_whole = self.cuts.last().is_none_or(|cut| cut.offset < offset);
+            let written = self.position.mark.filter(|_| is_whole).unwrap_or(0);
+            let trusted = self.samples.last().map_or(0, |sample| sample.1).max(written);
             self.until = self.until.min(trusted.max(self.start()));
         }
     }

@@ -432,3 +432,14 @@ fn a_slot_that_left_and_returned_between_two_samples_makes_a_gap() {
     (0..2).for_each(|_| index.chains[0].note_foreign(&vec![(40, 49)], 1000, 8000));
     assert_eq!(spans(&index), [(100, 1000, true), (8001, 9000, true)]);
 }
+
+#[test]
+fn a_failover_keeps_the_last_write_restorable_unless_it_discards_that() {
+    for (switch, end) in [(50, 860), (45, 500)] {
+        let mut chain = Chain { samples: vec![(40, 500), (50, 1000)], ..chain(0, 100, 1000) };
+        (chain.position.offset, chain.position.mark) = (50, Some(860));
+        chain.switch("successor", switch);
+        chain.distrust_from(switch);
+        assert_eq!(chain.end(), end);
+    }
+}
