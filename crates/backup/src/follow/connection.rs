@@ -12,7 +12,7 @@ use topology::{Info, Master};
 
 use super::Shared;
 use super::link::{Answer, Order};
-use super::source::{Source, acknowledge, receive};
+use super::source::{Facts, Source, acknowledge, receive};
 use crate::archive::object::{FORMAT, Packer};
 use crate::archive::{Id, Name, Snapshot};
 use crate::servers::Access;
@@ -56,9 +56,13 @@ impl Connection {
         Ok(match order {
             Order::Sample(report) => {
                 self.stream.iter_mut().try_for_each(acknowledge)?;
-                let facts = self.source.ask()?;
-                if let Some((facts, report)) = facts.as_ref().zip(report) {
-                    self.source.report(&facts.info, report)?;
+                let mut facts = self.source.ask()?;
+                if let Some((Facts { info, .. }, report)) = facts.as_ref().zip(report) {
+                    self.source.report(info, report)?;
+                    // A master names its earlier histories only once it has heard of a backup.
+                    if !info.has("backup_age_seconds") && self.stream.is_none() {
+                        facts = self.source.ask()?;
+                    }
                 }
                 Answer::Sample(facts)
             }
