@@ -3,7 +3,7 @@
 //! While a slot moves, two masters have keys of it: a half-made copy or leftovers must not count, but the keys of a migration
 //! that goes key by key must. Each master is asked at other times, so the two need not show the change at the same moment.
 //!
-//! Invariant: a slot is never called empty, or complete, because a master that is not in the archive may have had its keys.
+//! If the claims suggest that a master outside the archive had a slot's keys, the moment is not restorable.
 
 use std::cmp::Reverse;
 
