@@ -374,6 +374,50 @@ def test_a_cluster_through_slot_moves_and_a_flush(world):
     assert len(archive.list()["flushes"]) == 1
 
 
+def move_slot(key, source, target):
+    slot = source.cmd("CLUSTER", "KEYSLOT", key)
+    target.cmd("CLUSTER", "SETSLOT", slot, "IMPORTING", node_id(source))
+    source.cmd("CLUSTER", "SETSLOT", slot, "MIGRATING", node_id(target))
+    source.cmd("MIGRATE", target.ip, target.port, key, 0, 5000)
+    for node in target, source:
+        node.cmd("CLUSTER", "SETSLOT", slot, "NODE", node_id(target))
+    wait_whole([source, target])
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("kind", "restarts"), [(PRODUCT, False), (PRODUCT, True), ("redis", False)])
+def test_a_slot_that_was_at_an_unseen_master_makes_a_gap(world, kind, restarts):
+    lines = ["appendonly yes", "cluster-allow-replica-migration no"]
+    (home, visitor), archive = members(world, kind, kind, lines=lines), Archive(world)
+    build([home], [])
+    home.cmd("SET", "{a}moves", 1)
+    home.cmd("SET", "stays", 1)
+    follower = archive.follow(home)
+    before = moment()
+    archive.wait_current()
+    follower.stop()
+
+    visitor.cmd("CLUSTER", "MEET", home.ip, home.port, home.cmd("CONFIG", "GET", "cluster-port")[1])
+    wait_whole([home, visitor])
+    move_slot("{a}moves", home, visitor)
+    time.sleep(2)
+    away = moment()
+    move_slot("{a}moves", visitor, home)
+    home.cmd("CLUSTER", "FORGET", node_id(visitor))
+    visitor.stop()
+    if restarts:
+        home.stop()
+        home.start()
+    assert "Taking a snapshot" not in archive.follow(home).log()
+
+    def restored(until):
+        when = f"@{until / 1000:.3f}"
+        return archive.run("restore", "--until", when, "--output", world.dir / "out", "--replace", status=None)
+
+    assert "is in a gap" in restored(away)
+    assert all("Wrote 2 keys" in restored(until) for until in (before, archive.list()["newest"]))
+
+
 def test_flushes_of_two_shards_that_lie_apart_are_named(world):
     nodes, archive = members(world, *[PRODUCT] * 3), Archive(world)
     build(nodes, [])

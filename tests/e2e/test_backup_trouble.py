@@ -11,6 +11,7 @@ from group_shapes import Group
 from harness import PRODUCT, wait_until
 from mock_s3 import MockS3
 from node_support import PASSWORD
+from private_files import readable_secrets
 from sync_support import kill_all
 from test_advice import wait_finding, wait_gone
 
@@ -139,21 +140,24 @@ def test_the_point_before_a_possible_loss_stays_until_it_is_confirmed(world):
 def test_a_restored_password_ends_with_its_overlap(world, shape):
     archive = Archive(world)
     source, target = Group(world, "one", "--backup-to", archive.location).start(), Group(world, shape).start()
-    machine = target.machines[0]
+    machine, passwords = target.machines[0], ("old-secret", "new-secret")
 
     def logins():
-        return [str(machine.at(machine.port, "PING", login=["app", it])).split()[0] for it in ("old", "new")]
+        return [str(machine.at(machine.port, "PING", login=["app", it])).split()[0] for it in passwords]
 
     def restore():
         words = ["--until", f"@{during / 1000:.3f}", "--to", machine.address, "-a", PASSWORD]
         return archive.run("restore", *words, "--with-settings", "--yes")
 
     archive.wait_current()
-    source.machines[0].cmd("ACL", "SETUSER", "app", "on", ">old", "+ping")
-    source.run("password", "--of", "app", "--overlap", "40s", REDOUBT_NEW_PASSWORD="new")
+    source.machines[0].cmd("ACL", "SETUSER", "app", "on", f">{passwords[0]}", "+ping")
+    source.run("password", "--of", "app", "--overlap", "40s", REDOUBT_NEW_PASSWORD=passwords[1])
     during = moment()
     time.sleep(2)
     archive.wait_current()
+    # Another user can list the archive, and finds no hash in it.
+    assert all(it.stat().st_mode & 0o004 for it in [archive.location / "index", archive.files("index")[-1]])
+    assert readable_secrets([archive.location], passwords) == []
     assert "stays valid until" in restore() and logins() == ["PONG", "PONG"]
     wait_gone(target, "old-password")
     assert logins() == ["WRONGPASS", "PONG"]

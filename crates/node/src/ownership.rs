@@ -15,7 +15,7 @@ pub use copies::fuzz_copies;
 pub(crate) use copies::{Copies, Markers};
 
 use crate::Node;
-use cluster::{Routes, SLOTS};
+use cluster::{Routes, SLOTS, SlotSet};
 use keyspace::{StripeMask, key_hash_slot};
 use replication::{AppendRecord, Part, Targets};
 
@@ -64,6 +64,9 @@ impl Node {
         }
         if !new.replica && (0..SLOTS).any(|slot| old.is_mine(slot) != new.is_mine(slot)) {
             self.replay.routers.renew_wait(self.now().mono());
+            let was_away = |slot| !old.is_of_shard(slot) && old.place(slot).is_some();
+            let gained = (0..SLOTS).filter(|&slot| was_away(slot) && new.is_mine(slot));
+            self.log.mark_gained(&SlotSet::from_iter(gained).ranges());
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::holders::has;
+use super::absence::Watch;
 use super::index::{Id, Name};
 
 /// A step back of the master's clock that is smaller than this goes unnoticed.
@@ -88,7 +88,7 @@ pub struct Slots {
     pub open: Ranges,
     /// Slots that any master owns.
     pub assigned: Ranges,
-    /// Masters that have not failed. [`Chain::note_foreign`] sets the highest value, which no archive can cover.
+    /// Masters that have not failed. The highest value stands for masters that no follower has seen.
     pub masters: usize,
 }
 
@@ -173,6 +173,9 @@ pub struct Chain {
     pub leaps: Vec<(u64, i64, i64)>,
     /// In the order in which they were made. Empty outside a cluster.
     pub claims: Vec<Claim>,
+    /// For a cluster master that does not mark the slots it gains.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch: Option<Watch>,
     /// How long writers have run since one last followed it, by their monotonic clocks.
     #[serde(default)]
     pub idle_ms: u64,
@@ -191,6 +194,7 @@ impl Chain {
             && self.position.offset.max(self.next_segment) < NUMBER_MAX as u64
             && is_time(self.until)
             && times.all(is_time)
+            && self.watch.iter().flat_map(Watch::times).all(is_time)
             && self.setbacks.iter().all(|setback| is_time(setback.1))
             && self.cuts.iter().all(|cut| is_time(cut.time))
     }
@@ -345,28 +349,6 @@ impl Chain {
                 self.claims.push(Claim { from: time, until: time, slots: slots.clone() });
             }
         }
-    }
-
-    /// The master lacked these slots at some point between two samples. If it owned one at both, that slot has been at an unknown
-    /// master meanwhile, so no moment in between is restorable.
-    pub fn note_foreign(&mut self, ranges: &Ranges, last: i64, next: i64) {
-        let Some(at) = self.claims.iter().rposition(|claim| claim.from <= next) else { return };
-        let (Some([before, _]), claim) = (self.claims_around(last), self.claims[at].clone()) else {
-            return;
-        };
-        let is_kept =
-            |slot: &u16| has(&before.slots.owned, *slot) && has(&claim.slots.owned, *slot);
-        if claim.slots.masters == usize::MAX {
-            return;
-        }
-        let Some(slot) = ranges.iter().flat_map(|it| it.0..=it.1).find(is_kept) else { return };
-        let slots = Slots { open: vec![(slot, slot)], masters: usize::MAX, ..claim.slots.clone() };
-        let parts = [
-            Claim { until: last, ..claim.clone() },
-            Claim { from: next, until: next, slots },
-            Claim { from: next + 1, ..claim },
-        ];
-        self.claims.splice(at..=at, parts.into_iter().filter(|it| it.from <= it.until));
     }
 
     /// What the master said last before `time` and first after it.

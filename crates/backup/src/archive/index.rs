@@ -8,6 +8,7 @@ use group::wire::Rotation;
 use serde::{Deserialize, Serialize};
 
 use super::chain::{Chain, Ranges};
+use super::passwords::without_hashes;
 use super::series::{Identity, Series};
 
 /// Names a snapshot, and the chain that begins with it: the writer's term, and a number that rises within that.
@@ -159,7 +160,9 @@ impl Index {
     pub fn note_rotation(&mut self, rotation: &Rotation) {
         const ROTATIONS_MAX: usize = 256;
         let rotation = Rotation { is_done: false, ..rotation.clone() };
-        if !self.rotations.contains(&rotation) {
+        if !self.rotations.contains(&rotation)
+            && !self.rotations.contains(&without_hashes(&rotation))
+        {
             self.rotations.push(rotation);
             self.rotations.drain(..self.rotations.len().saturating_sub(ROTATIONS_MAX));
         }

@@ -1,5 +1,6 @@
 //! An archive: its objects' formats, and reading them.
 
+mod absence;
 mod chain;
 mod cipher;
 mod flushes;
@@ -7,6 +8,7 @@ mod holders;
 mod index;
 pub mod object;
 mod order;
+mod passwords;
 mod record;
 mod series;
 #[cfg(test)]
@@ -19,6 +21,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 
+pub use absence::Epochs;
 pub use chain::{Chain, Flush, Position, Ranges, Routed, Slots, Snapshot, merged};
 pub use cipher::Key;
 pub use flushes::FlushEvent;
@@ -117,10 +120,8 @@ impl Archive {
 
     /// Stores an index, unless its generation exists.
     pub fn create_index(&self, index: &Index) -> Result<bool> {
-        if !index.rotations.is_empty() && self.key.is_none() {
-            // They have the hashes of passwords. A store that refuses this has refused it for the snapshots, with a warning.
-            _ = self.store.make_private("index");
-        }
+        let public = self.set_hashes_aside(index)?;
+        let index = public.as_ref().unwrap_or(index);
         let format =
             if index.earlier.is_empty() { object::FORMAT } else { object::FORMAT_WITH_SERIES };
         let (name, json) = (Name::Index(index.generation).to_string(), serde_json::to_vec(index)?);

@@ -427,9 +427,9 @@ fn times_that_a_clock_has_skipped_are_inexact() {
 fn a_slot_that_left_and_returned_between_two_samples_makes_a_gap() {
     let steady = |serial, owned| shard(serial, &[(100, owned, None), (9000, owned, None)]);
     let mut index = index(vec![steady(0, (0, 49)), steady(1, (50, 99))]);
-    index.chains[0].note_foreign(&vec![(50, 60)], 1000, 8000);
-    assert_eq!(spans(&index), [(100, 9000, true)], "an import that has failed changes nothing");
-    (0..2).for_each(|_| index.chains[0].note_foreign(&vec![(40, 49)], 1000, 8000));
+    index.chains[0].note_gain((50, 60), 1000, 8000);
+    assert_eq!(spans(&index), [(100, 9000, true)], "slots that it lacks at either end are no news");
+    (0..2).for_each(|_| index.chains[0].note_gain((40, 49), 1000, 8000));
     assert_eq!(spans(&index), [(100, 1000, true), (8001, 9000, true)]);
 }
 
@@ -441,5 +441,40 @@ fn a_failover_keeps_the_last_write_restorable_unless_it_discards_that() {
         chain.switch("successor", switch);
         chain.distrust_from(switch);
         assert_eq!(chain.end(), end);
+    }
+}
+
+#[test]
+fn config_epochs_tell_whether_slots_may_have_left_and_returned() {
+    let whole = vec![(100, 9000, true)];
+    let pooled = vec![(100, 1000, true), (1001, 8000, false), (8001, 9000, true)];
+    let gap = vec![(100, 1000, true), (8001, 9000, true)];
+    for (case, node, all, is_watched, expected) in [
+        ("nothing has changed", "a", [1, 2], false, &whole),
+        ("only the other shard has a new epoch", "a", [1, 7], false, &whole),
+        ("a failover", "b", [3, 2], false, &whole),
+        ("a failover of each shard", "b", [4, 3], false, &whole),
+        ("a round trip to the other shard", "a", [4, 3], false, &pooled),
+        ("a round trip to a master that has gone", "a", [4, 2], false, &gap),
+        ("the same, and a failover", "b", [5, 2], false, &gap),
+        ("a second election under the follower's eyes", "b", [4, 2], true, &pooled),
+    ] {
+        let steady = |serial, owned| shard(serial, &[(100, owned, None), (9000, owned, None)]);
+        let mut index = index(vec![steady(0, (0, 49)), steady(1, (50, 99))]);
+        let epochs =
+            |node: &str, all: [u64; 2]| Epochs { node: node.into(), own: all[0], all: all.into() };
+        index.chains[0].note_epochs(1000, Some(&epochs("a", [1, 2])), false);
+        for time in (1000..=8000).step_by(if is_watched { 500 } else { 7000 }) {
+            index.chains[1].note_epochs(time, Some(&epochs("c", [2, 1])), false);
+        }
+        assert_eq!(index.chains[0].is_watched_by(&index.chains, 8000), is_watched, "{case}");
+        index.chains[0].note_epochs(8000, Some(&epochs(node, all)), is_watched);
+        assert_eq!(&spans(&index), expected, "{case}");
+        let holders = index.point(5000).map(|point| point.holders[0].1.len());
+        assert_eq!(
+            holders,
+            (expected != &gap).then_some(1 + usize::from(expected == &pooled)),
+            "{case}"
+        );
     }
 }

@@ -162,6 +162,7 @@ impl Following {
 
     fn note(&mut self, cx: &mut Context, facts: &Facts) -> Result<()> {
         let time = facts.sample.time;
+        let is_watched = cx.draft.chain(self.chain).is_watched_by(&cx.draft.index.chains, time);
         cx.draft.extend(self.chain, |chain, _| {
             ensure!(
                 facts.info.get("master_replid") == chain.position.replid,
@@ -175,6 +176,7 @@ impl Following {
                 // A new master needs its snapshot before slots move to it.
                 cx.wants_lookup |= chain.claims.last().is_some_and(|last| last.slots != *slots);
                 chain.note_slots(time, slots);
+                chain.note_epochs(time, facts.epochs.as_ref(), is_watched);
             }
             chain.position.loss_epoch = loss_epoch(&facts.info);
             self.recorder.sample(chain, facts.sample);

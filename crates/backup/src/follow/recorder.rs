@@ -56,14 +56,15 @@ impl Recorder {
                 chain.reach(time.0);
                 chain.position.mark = Some(time.0);
             }
+            Some(Mark::Gained(first, last)) => {
+                if let (Some(&(_, before)), Some(after)) =
+                    (chain.samples.last(), self.ahead.front())
+                {
+                    chain.note_gain((first, last), before, after.time);
+                }
+            }
             Some(Mark::BackupOff) => position.mark = None,
             _ => {}
-        }
-        if let (Some(&(_, last)), Some(next)) = (chain.samples.last(), self.ahead.front())
-            && !unit.foreign.is_empty()
-            && next.time - last > EXACT_MS
-        {
-            chain.note_foreign(&unit.foreign, last, next.time);
         }
         let offset = chain.position.offset + unit.bytes;
         if unit.has_write {

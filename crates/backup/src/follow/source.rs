@@ -17,7 +17,7 @@ use topology::{Address, ClusterNode, Failure, Info, Link, Master, Member, items,
 
 use super::recorder::{Clock, Sample};
 use super::term;
-use crate::archive::{Id, Ranges, Slots, merged};
+use crate::archive::{Epochs, Id, Ranges, Slots, merged};
 use crate::machine;
 use crate::servers::Access;
 
@@ -31,6 +31,8 @@ pub struct Facts {
     pub info: Info,
     /// In a cluster.
     pub slots: Option<Slots>,
+    /// In a cluster, unless the master marks the slots that it gains.
+    pub epochs: Option<Epochs>,
 }
 
 /// The answer to PSYNC.
@@ -121,8 +123,9 @@ impl Source {
         let time_us = info.int("server_time_usec").unwrap_or_else(|| crate::time::now() * 1000);
         self.clock.observe(sent, received, time_us);
         let offset = info.number("master_repl_offset").context("its INFO has no offset")?;
-        let slots = texts.get(2).map(|table| own_slots(table)).transpose()?;
-        Ok(Some(Facts { sample: Sample { time: time_us / 1000, offset }, info, slots }))
+        let (slots, epochs) = texts.get(2).map(|table| own_slots(table)).transpose()?.unzip();
+        let epochs = epochs.filter(|_| !crate::servers::has_version(&info, [0, 5]));
+        Ok(Some(Facts { sample: Sample { time: time_us / 1000, offset }, info, slots, epochs }))
     }
 
     /// As [`Source::ask`], where nothing can be done without an answer.
@@ -277,7 +280,7 @@ fn read_line(stream: &mut Stream) -> Result<String> {
     Ok(String::from_utf8_lossy(line.trim_ascii_end()).into_owned())
 }
 
-fn own_slots(table: &str) -> Result<Slots> {
+fn own_slots(table: &str) -> Result<(Slots, Epochs)> {
     let nodes = ClusterNode::parse_all(table).context("its CLUSTER NODES is malformed")?;
     let own = nodes.iter().find(|node| node.is_myself && node.is("master"));
     let own = own.context("it is no longer the master")?;
@@ -285,12 +288,15 @@ fn own_slots(table: &str) -> Result<Slots> {
         node.slots.iter().map(|run| run.clone().into_inner()).collect::<Ranges>()
     };
     let is_master = |node: &&ClusterNode| node.is("master") && node.is_member() && !node.is("fail");
-    Ok(Slots {
+    let all = nodes.iter().filter(is_master).map(|node| node.config_epoch).collect();
+    let epochs = Epochs { node: own.id.clone(), own: own.config_epoch, all };
+    let slots = Slots {
         owned: merged(ends(own)),
         open: merged(
             own.migrating.keys().chain(own.importing.keys()).map(|&slot| (slot, slot)).collect(),
         ),
         assigned: merged(nodes.iter().flat_map(ends).collect()),
         masters: nodes.iter().filter(is_master).count(),
-    })
+    };
+    Ok((slots, epochs))
 }

@@ -6,15 +6,13 @@ use keyspace::Database;
 use replication::Mark;
 use resp::{Args, Decoded, Decoder};
 
-use crate::archive::{Flush, Ranges, Routed};
+use crate::archive::{Flush, Routed};
 use crate::dataset::{STREAM_LIMITS, can_replay};
 use crate::settings;
 
 /// Commands that change no data. Whatever else the servers carry in them, such as sessions, stays out of the archive,
 /// except for the group's settings.
 const NO_WRITES: [&str; 5] = ["ping", "replconf", "publish", "spublish", "script"];
-/// Begins the PING before writes to slots that are not the master's own. See `crates/node/src/ownership/copies.rs`.
-const COPIES: &[u8] = b"redoubt-copies+";
 const BUFFER_KEPT: usize = 1 << 20;
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -29,8 +27,6 @@ pub struct Unit {
     /// The database that it leaves selected, if it selects one.
     pub selects: Option<u32>,
     pub mark: Option<Mark>,
-    /// Slots that the master does not own at this point, as it imports them or removes their leftovers.
-    pub foreign: Ranges,
     /// It has a FLUSHALL (true) or a FLUSHDB (false).
     pub flushes_all: Option<bool>,
     /// For each of its FLUSHDB, the database that it had selected by then.
@@ -75,13 +71,7 @@ impl Unit {
             return Ok(());
         }
         if NO_WRITES.iter().any(|name| args.is(0, name)) {
-            let word = args.get(1).filter(|_| args.is(0, "ping"));
-            self.mark = word.and_then(Mark::parse);
-            let bounds =
-                word.and_then(|it| it.strip_prefix(COPIES)).unwrap_or_default().as_chunks().0;
-            let range =
-                |&[a, b, c, d]: &[u8; 4]| (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]));
-            self.foreign.extend(bounds.iter().map(range));
+            self.mark = args.get(1).filter(|_| args.is(0, "ping")).and_then(Mark::parse);
             return Ok(());
         }
         self.commands.extend_from_slice(bytes);

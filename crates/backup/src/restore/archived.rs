@@ -134,13 +134,19 @@ pub fn rebuild(
             show(time)
         );
     }
+    let read_rotation = |rotation| {
+        let warn = |error: &anyhow::Error| {
+            say!("Warning: a restored user may keep a replaced password: {error:#}.")
+        };
+        archive.read_rotation(rotation).inspect_err(warn).ok()
+    };
     let flushed_db = flush.and_then(|it| it.db);
     Ok(Rebuilt {
         time: Some(point.time),
         is_cluster: Some(is_cluster),
         shards,
         holders: point.holders,
-        rotations: whole.rotations.clone(),
+        rotations: whole.rotations.iter().filter_map(read_rotation).collect(),
         flushed_db,
     })
 }

@@ -1,6 +1,7 @@
-//! What the stream carries for continuous backup: the time of each write, and the follower's reports on the archive.
+//! What the stream carries for continuous backup: the time of each write, the slots that the master gains, and the
+//! follower's reports on the archive.
 //!
-//! Both travel as the argument of a PING, which every replica accepts and ignores. They begin with a follower's first
+//! All travel as the argument of a PING, which every replica accepts and ignores. The times begin with a follower's first
 //! report. Replicas learn that report from the stream, so a successor goes on marking before the follower has found it.
 //!
 //! Invariant: while marks are on, a mark precedes the first write of each millisecond. An idle log gets none.
@@ -92,6 +93,8 @@ pub enum Mark {
     Gaps(BackupGaps),
     /// The archive has the stream up to this offset.
     Archived(u64),
+    /// The master has taken this inclusive range of slots from another shard.
+    Gained(u16, u16),
     /// Backups have ended, and no further time marks follow.
     BackupOff,
 }
@@ -108,6 +111,11 @@ impl Mark {
         }
         if let Some(text) = word.strip_prefix(b"redoubt-archived:") {
             return stdx::parse_u64(text).map(Mark::Archived);
+        }
+        if let Some(text) = word.strip_prefix(b"redoubt-gained:") {
+            let slot = |text| u16::try_from(stdx::parse_u64(text)?).ok();
+            let mut ends = text.splitn(2, |byte| *byte == b'-').map(slot);
+            return Some(Mark::Gained(ends.next()??, ends.next()??));
         }
         match word.strip_prefix(b"redoubt-backup:")? {
             b"off" => Some(Mark::BackupOff),
@@ -128,6 +136,7 @@ impl Mark {
             Mark::BackupPoint(time) => format!("redoubt-backup:{}", time.0),
             Mark::Gaps(gaps) => format!("redoubt-gaps:{gaps}"),
             Mark::Archived(offset) => format!("redoubt-archived:{offset}"),
+            Mark::Gained(first, last) => format!("redoubt-gained:{first}-{last}"),
             Mark::BackupOff => "redoubt-backup:off".into(),
         }
     }
@@ -151,7 +160,7 @@ impl Marks {
     /// False if the replicas need not hear of it.
     pub(super) fn note(&self, inner: &mut Inner, mark: Mark) -> bool {
         match mark {
-            Mark::Time(_) => {}
+            Mark::Time(_) | Mark::Gained(..) => {}
             Mark::BackupPoint(time) => self.point.store(time.0, Relaxed),
             Mark::Gaps(gaps) => {
                 // A second archive must not hide the gaps of the first.
@@ -251,6 +260,14 @@ impl Log {
         self.finish_append(inner);
     }
 
+    /// Says that the master has taken these ranges of slots from other shards. A follower that reads the log late cannot
+    /// otherwise tell that a slot has been away. These marks are always on, because a restarted master may not know of its follower.
+    pub fn mark_gained(&self, ranges: &[(u16, u16)]) {
+        let mut inner = self.lock();
+        ranges.iter().for_each(|&(first, last)| inner.push_mark(Mark::Gained(first, last)));
+        self.finish_append(inner);
+    }
+
     /// Takes a follower's report, and puts it on the stream if `is_passed_on`.
     pub(crate) fn report_backup(&self, report: Mark, is_passed_on: bool) {
         let mut inner = self.lock();
@@ -295,6 +312,14 @@ mod tests {
         assert_eq!(marked, [true, false, false, true, true, false]);
         log.report_backup(Mark::BackupOff, true);
         assert!(!log.wants_time_mark(UnixMs(9000)));
+    }
+
+    #[test]
+    fn gained_slots_are_marked_before_any_report() {
+        let (log, mark) = (log(), Mark::Gained(7, 16383));
+        log.mark_gained(&[(7, 16383)]);
+        assert_eq!(log.offset(), ping(mark).len() as u64);
+        assert_eq!(Mark::of_command(&ping(mark)), Some(mark));
     }
 
     #[test]

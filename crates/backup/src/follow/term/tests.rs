@@ -71,7 +71,7 @@ impl World {
         let (time, end, first) = (at(self.ms).unix, self.stream.len(), self.backlog_from + 1);
         let text = format!("master_replid:a\r\nrepl_backlog_first_byte_offset:{first}\r\n");
         let sample = Sample { time, offset: end as u64 };
-        let facts = Facts { sample, info: topology::Info::parse(&text), slots: None };
+        let facts = Facts { sample, info: topology::Info::parse(&text), slots: None, epochs: None };
         match order {
             Order::Sample(_) => Answer::Sample(Some(facts)),
             Order::Machines => Answer::Machines(Vec::new()),
