@@ -94,7 +94,7 @@ impl Dataset {
             may_block: false,
             in_script: false,
             marks_cursors: false,
-            hides_pinned: false,
+            shown_pinned: None,
             shares_idle_times: false,
             tenure: 0,
             from_master: true,

@@ -37,8 +37,8 @@ pub struct Env {
     pub from_master: bool,
     /// The client's next command may reach another server, so its cursors must name this process.
     pub marks_cursors: bool,
-    /// Walks and counts leave out the keys of pinned databases, unless a pattern spells out their prefix.
-    pub hides_pinned: bool,
+    /// If present, walks and counts include only these pinned databases, unless a pattern spells out the prefix of one.
+    pub shown_pinned: Option<Vec<u16>>,
     /// In sync mode, a number that grows with each election; otherwise 0.
     pub tenure: u64,
     /// A successor is to know when a stream's consumers were last seen, so their attempts are logged even if they get nothing.

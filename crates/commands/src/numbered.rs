@@ -95,6 +95,14 @@ pub fn spells_prefix(pattern: &[u8]) -> bool {
     pattern.windows(9).any(|it| it == b"{redoubt-")
 }
 
+/// Whether a stored name belongs to the spread database or to one of these pinned ones.
+pub fn is_shown(name: &[u8], pinned: &[u16]) -> bool {
+    match Database::split(name).0 {
+        Database::Spread => true,
+        Database::Pinned(number) => pinned.contains(&number),
+    }
+}
+
 /// The numbers of the databases whose keys a command in a node's database 0 names, or else 0. `None` if a pattern may reach any.
 pub fn databases_named(spec: &CommandSpec, args: &Args<'_>) -> Option<SmallVec<[u16; 2]>> {
     let mut numbers = SmallVec::new();

@@ -64,7 +64,7 @@ impl Default for Kit {
                 may_block: true,
                 in_script: false,
                 marks_cursors: false,
-                hides_pinned: false,
+                shown_pinned: None,
                 tenure: 0,
                 shares_idle_times: false,
                 from_master: false,

@@ -564,17 +564,20 @@ impl Node {
                     reply.set_limit(Some(reply.len()));
                 }
                 let is_routed = worker.routes.is_some() && !is_replicated;
-                let is_cluster_client = is_routed && numbered::is_cluster_client(self, session);
-                env.hides_pinned = is_cluster_client
-                    && command.spec.flags.contains(Flags::WALKS)
-                    && !numbered::walks_everything(&worker.settings.config, &session.info, args);
+                env.shown_pinned = if is_routed && command.spec.flags.contains(Flags::WALKS) {
+                    numbered::shown_pinned(self, &worker.settings.config, session, command, args)
+                } else {
+                    None
+                };
                 let flushes = is_routed && command.spec.name == "flushdb";
+                let spares_pinned =
+                    flushes && numbered::spares_pinned(self, session, command, args);
                 let (begins_flush, is_atomic) =
                     (flushes && session.flush_slot == 0 && env.recorded, in_exec || env.in_script);
                 let rng = &mut worker.rng;
                 let mut ctx = Ctx { keys: &mut *keys, reply, rng, env };
                 let result = match numbered::confinement(&session.info, command, args) {
-                    None if flushes && is_cluster_client => numbered::flush_spread(
+                    None if spares_pinned => numbered::flush_spread(
                         &mut ctx,
                         args,
                         &mut session.flush_slot,
@@ -591,7 +594,13 @@ impl Node {
                     reply.set_limit(None);
                 }
                 if begins_flush {
-                    numbered::mark_flush(self, session, args, result.is_ok(), &mut worker.record);
+                    numbered::mark_flush(
+                        session,
+                        args,
+                        result.is_ok(),
+                        spares_pinned,
+                        &mut worker.record,
+                    );
                 }
                 match result {
                     Ok(Effect::Block(mut block)) => {

@@ -407,7 +407,7 @@ fn derive_settings(
         may_block: true,
         in_script: false,
         marks_cursors: false,
-        hides_pinned: false,
+        shown_pinned: None,
         shares_idle_times: false,
         tenure: 0,
         from_master: false,

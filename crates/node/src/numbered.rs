@@ -8,19 +8,21 @@
 mod command;
 mod flush;
 mod patterns;
+mod reach;
 mod script;
 mod walk;
 mod watches;
 
 pub(crate) use command::{forget_events, run as run_command, select};
 pub(crate) use flush::mark as mark_flush;
+pub(crate) use reach::{permitted_pinned, shown_pinned, spares_pinned};
 pub(crate) use script::{refuse_in_script, strip_reply};
 pub(crate) use walk::{confinement, flush_spread, run as run_confined, sweep};
 pub(crate) use watches::{Claim, Watches};
 
 use crate::registry::CommandRef;
 use crate::session::Multi;
-use crate::{ClientInfo, Node, Session, UserCell};
+use crate::{ClientInfo, Node, UserCell};
 use acl::Denied;
 use commands::numbered::{databases_named, is_about_database, to_plain};
 use commands::{Flags, Group, keys_of};
@@ -131,37 +133,12 @@ pub(crate) fn acl_database(
     confined(database, command, args).map(|_| database.number().into())
 }
 
-/// Whether this is a cluster client in a spread database 0, where the keys of whole databases are stored too.
-#[inline]
-pub(crate) fn is_cluster_client(node: &Node, session: &Session) -> bool {
-    session.db == 0 && node.managed.spreads(0) && !session.info.is_router.load(Relaxed)
-}
-
-/// Whether such a client's walks and counts include those keys.
-pub(crate) fn walks_everything(
-    config: &config::Config,
-    client: &ClientInfo,
-    args: &Args<'_>,
-) -> bool {
-    let names = crate::lock(&client.names);
-    let is_anonymous = names.name.is_empty() && names.lib_name.is_empty();
-    config.walk_whole_databases
-        || names.name == stdx::STORED_NAMES_CLIENT
-        || (is_anonymous
-            && client.numbered.has_probed.load(Relaxed)
-            && is_scan_of_released_tool(args))
-}
-
-/// The restore and the console of 0.3.0 need every key but do not name themselves, so their exact requests identify them.
-/// Another client that sends the same requests gets the replies of 0.3.0.
-fn is_scan_of_released_tool(args: &Args<'_>) -> bool {
-    matches!(
-        args.iter().collect::<Vec<_>>()[..],
-        [b"SCAN", _, b"COUNT", b"2000" | b"250"] | [b"SCAN", _, b"MATCH", _, b"COUNT", b"2500"]
-    )
-}
-
 impl Node {
+    /// Whether stored names in database 0 belong to other databases, as far as this connection's rights go.
+    fn has_pinned_for(&self, client: &ClientInfo) -> bool {
+        self.managed.is_on() || client.numbered.database().is_some()
+    }
+
     /// Judges a command in each database whose keys it names.
     fn check_stored_names(
         &self,
@@ -172,8 +149,19 @@ impl Node {
         args: &Args<'_>,
     ) -> Result<(), Denied> {
         let check = |db| self.check_user(user, db, command, args);
-        if db != 0 || !(self.managed.is_on() || client.numbered.database().is_some()) {
+        if !self.has_pinned_for(client) {
             return check(db);
+        }
+        if db != 0 {
+            // These two can put a stored name into database 0.
+            let crosses = matches!(command.spec.name, "move" | "copy");
+            let names = args.iter().take(3).filter(|_| crosses).map(|it| Database::split(it).0);
+            let pinned = names.filter(|it| *it != Database::Spread).map(|it| it.number().into());
+            return pinned.chain([db]).try_for_each(check);
+        }
+        // Whatever its pattern names, such a command runs in the connection's pinned database.
+        if let Some(pinned) = client.numbered.pinned().filter(|_| is_about_database(command.spec)) {
+            check(pinned.number().into())?;
         }
         let flushes_all =
             command.spec.name == "flushdb" && self.managed.is_on() && !self.managed.spreads(0);

@@ -18,6 +18,11 @@ fn names_any(selector: &Selector) -> bool {
     selector.key_patterns().iter().any(|key| tag_of(&key.pattern).is_some())
 }
 
+/// Whether the user's key patterns name databases.
+pub(super) fn names_databases(user: &UserCell) -> bool {
+    !user.is_free() && user.rules().all_selectors().any(names_any)
+}
+
 fn names(selector: &Selector, database: Database, must_write: bool) -> bool {
     let patterns = selector.key_patterns().iter().filter(|key| key.write || !must_write);
     let mut tags = patterns.filter_map(|key| tag_of(&key.pattern));

@@ -91,8 +91,7 @@ impl Session {
             }
             let Some(at) = link else { return };
             let (kind, bytes) = (self.queue[number].traits.kind, self.queue.bytes(number));
-            let refusal =
-                source::refusal(cx, &self.links[at], kind, bytes, self.state.login.is_none());
+            let refusal = source::refusal(cx, kind, bytes, self.state.login.is_none());
             let is_needless = self.queue[number].is_correction && self.links[at].knows_databases;
             match refusal.or_else(|| is_needless.then(|| b"*0\r\n".into())) {
                 Some(reply) => self.queue.settle(number, &reply),
@@ -282,7 +281,7 @@ impl Session {
                 Err(reason) => return self.disconnect(reason),
             }
         } else {
-            source::translate(cx, traits.kind, self.queue.bytes(number))
+            source::translate(cx, link, traits.kind, self.queue.bytes(number))
         };
         let (request, link) = (&self.queue[number], &mut self.links[at]);
         if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {

@@ -232,7 +232,7 @@ impl Session {
         if let Some(login) = &state.login {
             link.send_setup(
                 Setup::Login,
-                source::translate_login(cx, login).as_ref().unwrap_or(login),
+                source::translate_login(cx, login, false).as_ref().unwrap_or(login),
             );
         }
         for command in state.settings() {

@@ -3,6 +3,8 @@
 //! The group's password works and is needed, whatever the source thinks of it. The session keeps the client's own login, and only the
 //! bytes for the source are changed.
 //!
+//! Invariant: a source that needs no login gets no login that the router has not checked, also in a transaction or a tunnel.
+//!
 //! SCRIPT EXISTS denies a script that the router has not seen. The client then loads it, and so the group can get it.
 
 use super::{Context, Link};
@@ -13,7 +15,8 @@ use topology::{Guard, Login};
 
 const DEFAULT: &[u8] = b"default";
 const NO_SCRIPT: &[u8] = &[b'0'; 40];
-const WRONG: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+/// No user's name can have a blank, so the source refuses this one as it would a wrong password.
+const NOBODY: &[u8] = b"default (wrong password)";
 
 /// The words of a command. A login among them has a user's name.
 fn words(command: &[u8]) -> Vec<&[u8]> {
@@ -28,7 +31,9 @@ fn words(command: &[u8]) -> Vec<&[u8]> {
 fn logins(words: &[&[u8]]) -> Vec<usize> {
     let (mut at, mut found) = (0, Vec::new());
     while at + 2 < words.len() {
-        let is_login = words[at].eq_ignore_ascii_case(b"auth");
+        // Redis compares an option up to its first zero byte.
+        let option = words[at].split(|byte| *byte == 0).next().unwrap_or_default();
+        let is_login = option.eq_ignore_ascii_case(b"auth");
         found.extend(is_login.then_some(at + 1));
         at += 2 + usize::from(is_login);
     }
@@ -46,13 +51,28 @@ fn is_own(guard: &Guard, login: &[&[u8]]) -> bool {
     })
 }
 
-/// AUTH or HELLO as the source needs it; `None` if it needs no change.
-pub fn translate_login(cx: &Context, command: &[u8]) -> Option<Vec<u8>> {
-    let guard = cx.topology.guard.as_deref()?;
-    let (stand_in, mut words) = (guard.stand_in.as_ref()?, words(command));
-    let at = logins(&words).into_iter().find(|at| is_own(guard, &words[*at..]))?;
-    (words[at], words[at + 1]) = (user(stand_in), &stand_in.password);
-    Some(frame::command(words))
+/// AUTH or HELLO as the source needs it; `None` if it needs no change. `is_open`: see [`is_open`].
+pub fn translate_login(cx: &Context, command: &[u8], is_open: bool) -> Option<Vec<u8>> {
+    let (guard, original) = (cx.topology.guard.as_deref()?, words(command));
+    let mut words = original.clone();
+    for at in logins(&original) {
+        match (is_own(guard, &original[at..]), &guard.stand_in) {
+            (true, Some(login)) => (words[at], words[at + 1]) = (user(login), &login.password),
+            (false, _) if is_open && words[at] == DEFAULT => words[at] = NOBODY,
+            _ => {}
+        }
+    }
+    (words != original).then(|| frame::command(words))
+}
+
+/// Whether the router asks for a login, and the source would serve this link without one.
+pub fn is_open(cx: &Context, link: &Link) -> bool {
+    link.needs_no_login && needs_login(cx)
+}
+
+fn is_login(command: &[u8]) -> bool {
+    let name = frame::elements(command).next().and_then(frame::string).unwrap_or_default();
+    name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello")
 }
 
 /// Whether the router asks for a login in the master's place.
@@ -61,35 +81,21 @@ pub fn needs_login(cx: &Context) -> bool {
 }
 
 /// The error that a server with the group's password would give, and the source may not.
-pub fn refusal(
-    cx: &Context,
-    link: &Link,
-    kind: Kind,
-    command: &[u8],
-    is_stranger: bool,
-) -> Option<Vec<u8>> {
-    let guard = cx.topology.guard.as_deref().filter(|guard| guard.needs_login)?;
-    let error = match kind {
-        Kind::Auth | Kind::Hello => {
-            let words = words(command);
-            let is_unchecked = |at: &usize| words[*at] == DEFAULT && !is_own(guard, &words[*at..]);
-            match logins(&words) {
-                all if link.needs_no_login && all.iter().any(is_unchecked) => WRONG,
-                all if all.is_empty() && is_stranger => "NOAUTH Authentication required.",
-                _ => return None,
-            }
-        }
-        Kind::Reset | Kind::Local => return None,
-        _ => is_stranger.then_some("NOAUTH Authentication required.")?,
+pub fn refusal(cx: &Context, kind: Kind, command: &[u8], is_stranger: bool) -> Option<Vec<u8>> {
+    let is_exempt = || match kind {
+        Kind::Auth | Kind::Hello => !logins(&words(command)).is_empty(),
+        _ => matches!(kind, Kind::Reset | Kind::Local),
     };
-    Some(frame::error_reply(error))
+    (is_stranger && needs_login(cx) && !is_exempt())
+        .then(|| frame::error_reply("NOAUTH Authentication required."))
 }
 
 /// The request as the source gets it; `None` if it needs no change.
-pub fn translate(cx: &Context, kind: Kind, command: &[u8]) -> Option<Vec<u8>> {
+pub fn translate(cx: &Context, link: &Link, kind: Kind, command: &[u8]) -> Option<Vec<u8>> {
     let guard = cx.topology.guard.as_ref()?;
     match kind {
-        Kind::Auth | Kind::Hello => translate_login(cx, command),
+        // In a transaction, a login has the kind of any other command.
+        _ if is_login(command) => translate_login(cx, command, is_open(cx, link)),
         Kind::Global if guard.hides_scripts => {
             let (mut words, scripts) = (words(command), lock(&cx.common.scripts));
             let [first, second, hashes @ ..] = &mut words[..] else { return None };

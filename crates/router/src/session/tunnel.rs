@@ -6,7 +6,7 @@ use super::intake::LOCAL_ONLY;
 use super::lease::{self, Pool};
 use super::setup::Setup;
 use super::state::ReplyMode;
-use super::{Context, Session};
+use super::{Context, Session, source};
 use crate::buffer::Buffer;
 use crate::command::{Command, Kind};
 use crate::frame;
@@ -69,7 +69,13 @@ impl Session {
         if self.is_guarded && command.is_protected(args) {
             self.disconnect(LOCAL_ONLY);
         }
-        self.links[0].write(&frame::command(args.iter()));
+        if command.kind == Kind::Reset && source::is_open(cx, &self.links[0]) {
+            self.disconnect("RESET would log it in to the source as the default user");
+            return true;
+        }
+        let bytes = frame::command(args.iter());
+        let changed = source::translate(cx, &self.links[0], Kind::Tunnel, &bytes);
+        self.links[0].write(&changed.unwrap_or(bytes));
         true
     }
 

@@ -9,23 +9,24 @@ use crate::family::common::*;
 use crate::{
     AclCategories, Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Flags, Group,
 };
-use keyspace::{Database, DbStripe, ExpireRule};
+use keyspace::{DbStripe, ExpireRule};
 use resp::Args;
 use stdx::glob_match;
 use structures::Entry;
 
 /// Whether a walk sees this entry: those whose time has come are left to the expiry cycle.
 fn visible(ctx: &Ctx<'_, '_>, pattern: &[u8]) -> impl Fn(&Entry) -> bool + use<> {
-    let (options, hides_pinned) =
-        (ctx.keys.options, ctx.env.hides_pinned && !crate::numbered::spells_prefix(pattern));
+    let shown = ctx.env.shown_pinned.clone().filter(|_| !crate::numbered::spells_prefix(pattern));
+    let options = ctx.keys.options;
     move |entry| {
         (options.expire == ExpireRule::Ignore || entry.stamp().is_none_or(|at| at > options.now.0))
-            && (!hides_pinned || Database::Spread.visible(entry.key()).is_some())
+            && shown.as_ref().is_none_or(|shown| crate::numbered::is_shown(entry.key(), shown))
     }
 }
 
-fn size(db: &DbStripe, hides_pinned: bool) -> usize {
-    db.len() - if hides_pinned { db.pinned().map(|counts| counts.1).sum() } else { 0 }
+fn size(db: &DbStripe, shown: Option<&[u16]>) -> usize {
+    let Some(shown) = shown else { return db.len() };
+    db.len() - db.pinned().filter(|it| !shown.contains(&it.0)).map(|it| it.1).sum::<usize>()
 }
 
 /// KEYS pattern
@@ -129,7 +130,9 @@ fn randomkey(ctx: &mut Ctx<'_, '_>, _: &Args<'_>) -> CommandResult {
     let (db, visible, rng) = (ctx.keys.db, visible(ctx, b""), &mut *ctx.rng);
     for _ in 0..RANDOM_TRIES {
         let mut sizes = Vec::with_capacity(ctx.keys.space().stripes());
-        ctx.keys.each_stripe(|stripe| sizes.push(size(stripe.db(db), ctx.env.hides_pinned) as u64));
+        ctx.keys.each_stripe(|stripe| {
+            sizes.push(size(stripe.db(db), ctx.env.shown_pinned.as_deref()) as u64)
+        });
         let total: u64 = sizes.iter().sum();
         if total == 0 {
             ctx.reply.null();
@@ -179,7 +182,7 @@ pub const DBSIZE: Command<DataFn> = Command::new(
 
 fn dbsize(ctx: &mut Ctx<'_, '_>, _: &Args<'_>) -> CommandResult {
     let (db, mut count) = (ctx.keys.db, 0);
-    ctx.keys.each_stripe(|stripe| count += size(stripe.db(db), ctx.env.hides_pinned));
+    ctx.keys.each_stripe(|stripe| count += size(stripe.db(db), ctx.env.shown_pinned.as_deref()));
     ctx.reply.count(count);
     Ok(Effect::None)
 }

@@ -72,7 +72,13 @@ pub fn getkeysinslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if !(0..SLOTS).contains(&slot) || most < 0 {
         return Err(CommandError::new("ERR Invalid slot or number of keys"));
     }
-    let names = cx.keys.slot_keys(slot as u16, usize::try_from(most).unwrap_or(usize::MAX));
+    let (slot, most) = (slot as u16, usize::try_from(most).unwrap_or(usize::MAX));
+    let command = cx.node.find_command(args);
+    let shown =
+        command.and_then(|it| crate::numbered::permitted_pinned(cx.node, cx.session, it, args));
+    let mut names = cx.keys.slot_keys(slot, if shown.is_some() { usize::MAX } else { most });
+    names.retain(|name| shown.as_ref().is_none_or(|it| commands::numbered::is_shown(name, it)));
+    names.truncate(most);
     cx.reply.array(names.len());
     names.iter().for_each(|key| cx.reply.bulk(key));
     Ok(After::Done)
