@@ -21,7 +21,8 @@ def readable_secrets(roots, passwords):
                 content = subprocess.run([tool("lz4"), "-dc"], input=content, capture_output=True, check=True).stdout
             if any(needle in content for needle in needles):
                 searched += 1
-                is_hidden = file.parent.name in ("log", "passwords", "snapshots") and not file.parent.stat().st_mode & 0o077
+                is_closed = not file.parent.stat().st_mode & 0o077
+                is_hidden = is_closed and file.parent.name in ("log", "passwords", "snapshots")
                 found += [file] * bool(file.stat().st_mode & 0o044 and not is_hidden)
     assert searched, "no file has any of the passwords, so the search proves nothing"
     return found

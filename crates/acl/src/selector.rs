@@ -164,9 +164,12 @@ impl Selector {
         allow: bool,
         catalog: &Catalog,
     ) -> Result<(), RuleError> {
-        // Files from Redis 8.8 may name this category, which has no commands here.
-        let arrays = name.eq_ignore_ascii_case(b"array").then(AclCategories::empty);
-        let category = category_name(name).or(arrays).ok_or(RuleError::Unknown)?;
+        // The users of other servers may name these categories, which have no commands here.
+        let is_foreign =
+            name.eq_ignore_ascii_case(b"array") || stdx::modules::is_acl_category(name);
+        let category = category_name(name)
+            .or(is_foreign.then(AclCategories::empty))
+            .ok_or(RuleError::Unknown)?;
         self.note(&[b"@", name].concat(), allow);
         for entry in catalog.entries().iter().filter(|entry| entry.categories.intersects(category))
         {

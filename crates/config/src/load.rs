@@ -194,7 +194,7 @@ pub const COMMAND_EXISTS: &str = "Target command name already exists";
 /// The complaint about a module's own setting (`name.setting value`).
 pub fn refuse_module_setting(line: &SourceLine) -> LoadError {
     let name = line.words.first().map(|name| lossy(name)).unwrap_or_default();
-    let module = name.split('.').next().unwrap_or_default();
+    let module = name.split(if name.contains('.') { '.' } else { '-' }).next().unwrap_or_default();
     line.error(format!("Redoubt loads no modules, so '{module}' has no settings. Remove the line."))
 }
 
@@ -341,7 +341,11 @@ impl Loader {
             (setting, 1) if setting.contains('.') => {
                 return Err(line.error("Module config specified without value"));
             }
-            (setting, _) if setting.contains('.') => self.loaded.module_settings.push(line),
+            (setting, _)
+                if setting.contains('.') || stdx::modules::is_setting(setting.as_bytes()) =>
+            {
+                self.loaded.module_settings.push(line)
+            }
             _ => return Err(line.error(BAD_DIRECTIVE)),
         }
         Ok(())

@@ -167,6 +167,7 @@ impl Formation {
         let (serial, replaces) = entry.map_or((0, None), |entry| (entry.serial, entry.replaces));
         if settings.source.is_none() {
             (saved.source.was_empty, saved.source.warning) = (None, None);
+            saved.source.left_behind = None;
         }
         let literal = settings.seeds.iter().filter(|seed| seed.literal().is_some());
         let mut formation = Formation {

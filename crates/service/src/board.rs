@@ -21,6 +21,10 @@ pub enum Event {
     Clock(Id, PeerClock),
     /// The data node cannot load these files, and waits until it is told that they are gone.
     Damaged(Damage, Sender<()>),
+    /// The data node has loaded the copy of `--from`, and waits until it is told that the copy is in its place.
+    Loaded(Sender<()>),
+    /// See [`group::wire::SourceNotes::left_behind`].
+    LeftBehind(String),
     Reload,
     Stop(Signal),
     RoleEnded,

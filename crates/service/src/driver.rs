@@ -160,13 +160,15 @@ impl Driver {
                 self.perform_all(action);
             }
             Event::Damaged(damage, done) if self.saved().roster.is_none() => {
-                self.moving.intake.note_damage(damage.why);
-                // Before the data node ends, which would hide the cause.
-                self.step_move();
-                drop(done);
+                self.moving.intake.note_damage(damage.why, done);
             }
             Event::Damaged(damage, done) => {
                 self.repair = Some(Repair::new(now(), &self.options, vec![damage], Some(done)));
+            }
+            Event::Loaded(done) => self.moving.intake.note_loaded(done),
+            Event::LeftBehind(what) => {
+                log::warning(&format!("The file of --from {what}"));
+                self.controller.formation_mut().source_notes().left_behind = Some(what);
             }
             Event::Wake => {}
             Event::Reload => self.reload.iter_mut().for_each(Reload::request),
@@ -291,14 +293,7 @@ impl Driver {
             }
             Action::StartDataNode(master) => self.start_data(master)?,
             Action::StartSentinel => self.start_sentinel()?,
-            Action::StartRouter => {
-                let router =
-                    roles::start_router(&self.options, saved, roles.data.as_ref(), |it| {
-                        self.adapter.configure_router(it)
-                    })?;
-                node.for_each(|it| it.managed().on_routes(router.role().refresher()));
-                lock(&self.roles).router = Some(self.supervise(router));
-            }
+            Action::StartRouter => self.start_router()?,
             Action::Stop(why) => self.give_up(&why, EXIT_BAD_INPUT),
             Action::SetLogins(Logins { users, is_doubted }) => {
                 self.logins.update(&self.options, &roles, saved, users, is_doubted)
@@ -352,8 +347,7 @@ impl Driver {
         let files = clears_directory.then(|| file::server_files(&dir, &self.options.config));
         if let Some(files) = files.filter(|files| !files.is_empty()) {
             file::set_aside(&dir, &files)?;
-            let aside = dir.join(file::EARLIER_DIR);
-            log::warning(&format!("The earlier server's files are now in {}.", aside.display()));
+            file::log_set_aside(&dir);
         }
         file::write(self.saved(), &dir)
     }
@@ -370,8 +364,9 @@ impl Driver {
             events.send(Event::Damaged(damage, done)).is_ok() && is_done.recv().is_ok()
         };
         let configure = |config: &mut _| self.adapter.configure_data(saved, config);
-        let data =
-            roles::start_data(&self.options, saved, master, masters, configure, Box::new(repair))?;
+        let hooks =
+            roles::Hooks { masters, repair: Box::new(repair), staged: self.moving.intake.staged() };
+        let data = roles::start_data(&self.options, saved, master, configure, hooks)?;
         let (node, roster, events) =
             (data.role().node(), saved.roster.as_ref(), self.events.clone());
         node.group_settings().set_moving_in(roster.is_some_and(|it| it.has_guests));
@@ -402,6 +397,20 @@ impl Driver {
         let sentinel = roles::start_sentinel(&self.options, self.saved(), users, handler)?;
         lock(&self.roles).sentinel = Some(self.supervise(sentinel));
         Instance::current().set_ready();
+        Ok(())
+    }
+
+    fn start_router(&mut self) -> Result<(), String> {
+        // A data node that has loaded a file is older than the roster, so no role knows the machines' logins yet.
+        let local = self.read();
+        let logins = self.controller.logins(&local);
+        self.perform(Action::SetLogins(logins))?;
+        let roles = self.roles();
+        let router = roles::start_router(&self.options, self.saved(), roles.data.as_ref(), |it| {
+            self.adapter.configure_router(it)
+        })?;
+        roles.node().into_iter().for_each(|it| it.managed().on_routes(router.role().refresher()));
+        lock(&self.roles).router = Some(self.supervise(router));
         Ok(())
     }
 

@@ -19,6 +19,8 @@ pub(crate) const REJOIN: &str = "Move this directory away, and keep it. With an 
 pub(crate) const SENTINEL_DIR: &str = "redoubt-sentinel";
 /// Where the files of the server that had the directory go when a machine moves in.
 pub(crate) const EARLIER_DIR: &str = "redoubt-before-node";
+/// Where the copy of `--from`'s files lies until a group has taken it.
+pub(crate) const STAGING_DIR: &str = "redoubt-import";
 
 /// Reads the file in `dir`, if there is one.
 pub fn read(dir: &Path) -> Result<Option<Saved>, String> {
@@ -96,6 +98,12 @@ pub(crate) fn server_files(dir: &Path, config: &Config) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).collect()
 }
 
+/// Whether one of those is a state file of Redoubt, and no RDB or AOF.
+pub(crate) fn is_state(path: &Path, config: &Config) -> bool {
+    let files = [&config.dbfilename, &config.appenddirname, &config.appendfilename];
+    files.iter().all(|file| path.file_name() != Some(file.as_path().as_os_str()))
+}
+
 /// Moves them out of the way.
 pub(crate) fn set_aside(dir: &Path, files: &[PathBuf]) -> io::Result<()> {
     let aside = dir.join(EARLIER_DIR);
@@ -109,6 +117,12 @@ pub(crate) fn set_aside(dir: &Path, files: &[PathBuf]) -> io::Result<()> {
         fs::rename(path, &target).and_then(|()| state_file::sync_dir_of(&target))?;
     }
     state_file::sync_dir_of(&aside)
+}
+
+/// Tells where [`set_aside`] has put the data files.
+pub(crate) fn log_set_aside(dir: &Path) {
+    let aside = dir.join(EARLIER_DIR);
+    runtime::log::warning(&format!("The earlier server's files are now in {}.", aside.display()));
 }
 
 pub use topology::locate::login;

@@ -96,9 +96,12 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
 
         saved.local = local(&options);
         if let Some(copies) = saved.imported.take_if(|_| saved.roster.is_none()) {
-            moving::files::discard(&copies, &options);
+            moving::staging::discard(&copies, &options);
         }
-        if saved.roster.is_none() {
+        if saved.roster.is_some() {
+            moving::staging::commit(&options)?;
+        } else {
+            saved.source.left_behind = None;
             if options.adopts && moving::files::can_adopt(&options, stored.is_some()) {
                 options.from = Some(Source::File(options.dir()));
             }

@@ -5,7 +5,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `intake`, `choice`, `files` | Before there is a group: checking the source, and loading a file |
+//! | `intake`, `choice`, `files`, `staging` | Before there is a group: checking the source, and loading a file |
 //! | `follower` | The driver of [`group::cutover`], which steers this machine's roles |
 //! | `agent`, `access`, `source` | The thread that talks to that server |
 //! | `settings`, `scripts`, `differences` | What comes along, and what does not |
@@ -20,6 +20,7 @@ mod intake;
 mod scripts;
 mod settings;
 mod source;
+pub(crate) mod staging;
 
 use crate::board::Event;
 use crate::origin::Source;

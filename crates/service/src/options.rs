@@ -589,6 +589,6 @@ fn load_directives(sources: &Sources) -> Result<Loaded, String> {
     let describe = |error: LoadError| error.to_string();
     let loaded = config_file::load(&text, false).map_err(describe)?;
     node::check_user_lines(&loaded.users, &loaded.config).map_err(describe)?;
-    let warnings = given.warnings.iter().cloned().chain(mistakes::ignored_lines(config)).collect();
+    let warnings = given.warnings.iter().cloned().chain(mistakes::ignored_lines(&given)).collect();
     Ok(Loaded { given: given.given, warnings, ..loaded })
 }

@@ -148,14 +148,20 @@ pub fn login_words(login: Option<Login>) -> [String; 2] {
     login.map(words).unwrap_or_default()
 }
 
+/// See the fields of [`Supervisor`].
+pub struct Hooks {
+    pub masters: Arc<Mutex<server::data::Masters>>,
+    pub repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
+    pub staged: Option<server::data::Staged>,
+}
+
 /// Starts the data node, as a replica of `master` if there is one.
 pub fn start_data(
     options: &Options,
     saved: &Saved,
     master: Option<(String, u16)>,
-    masters: Arc<Mutex<server::data::Masters>>,
     configure: impl FnOnce(&mut Config) -> Option<server::bus::Managed>,
-    repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
+    Hooks { masters, repair, staged }: Hooks,
 ) -> Result<Handle<server::data::Server>, String> {
     let [user, password] = login_words(peer_login(options, saved));
     let has_guests = saved.roster.as_ref().is_some_and(|roster| roster.has_guests);
@@ -183,7 +189,7 @@ pub fn start_data(
     let supervisor = Supervisor {
         masters,
         cluster,
-        owns_rdb: saved.roster.is_none() && saved.imported.is_some(),
+        staged,
         has_backup: options.backup_to.is_some(),
         saves_at_shutdown: !options.has_save,
         has_signal_flags: options.has_signal_flags,

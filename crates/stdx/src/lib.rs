@@ -7,6 +7,7 @@
 mod address;
 mod draft;
 mod glob;
+pub mod modules;
 mod num;
 mod prng;
 mod routine;
@@ -30,7 +31,7 @@ pub use size::class_size;
 pub use slot::{
     NUMBERED_PREFIX, PINNED_0_PREFIX, SLOTS, STORED_NAMES_CLIENT, key_hash_slot, pinned_slot,
 };
-pub use text::{password_hash, printable, show_spread};
+pub use text::{password_hash, printable, shell_word, show_spread};
 pub use time::{MonoMs, UnixMs};
 pub use views::{CANONICAL_VIEW, ViewAddrs, is_view_name, parse_host_port, show_host_port};
 

@@ -11,6 +11,15 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
+/// An argument of a command that is printed for the user to paste into a shell.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:@+,=%".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        return text.into();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// SHA-256 in hexadecimal digits, as ACL rules have it.
 pub fn password_hash(password: &[u8]) -> String {
     use sha2::Digest;
@@ -26,4 +35,13 @@ pub fn password_hash(password: &[u8]) -> String {
 pub fn show_spread(spread: &BTreeSet<u16>) -> String {
     let numbers: Vec<String> = spread.iter().map(u16::to_string).collect();
     if numbers.is_empty() { "none".into() } else { numbers.join(",") }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_word_is_quoted_if_a_shell_would_change_it() {
+        let quoted = ["/a/b-1.rdb", "a b", "it's", "[::1]:1", "$x", "~", ""].map(super::shell_word);
+        assert_eq!(quoted, ["/a/b-1.rdb", "'a b'", r"'it'\''s'", "'[::1]:1'", "'$x'", "'~'", "''"]);
+    }
 }

@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Failure, Info, Link, Record, text};
+use crate::{Failure, Info, Link, Record, items, text};
 use resp::Value;
+use stdx::modules;
 
 /// Replies of TYPE that need no attention.
 const SUPPORTED_TYPES: &[&str] = &["none", "string", "list", "set", "zset", "hash", "stream"];
-/// Modules that are part of the server: vector sets in Redis 8, scripting in Valkey 9.
-const BUILT_IN_MODULES: &[&str] = &["vectorset", "lua"];
 
 /// What one master has that a migration would not carry over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unsupported {
     /// The modules that it has loaded.
     pub modules: Vec<String>,
+    /// Those of them whose use cannot be told.
+    opaque_modules: Vec<String>,
     /// Commands that have been called since the statistics were reset.
     commands: Vec<String>,
     /// By type: the number of keys, and one of them with its database.
@@ -36,20 +37,29 @@ impl Unsupported {
     }
 
     fn gather(&mut self, link: &mut Link, info: &Info, keys_max: u64) -> Result<(), Failure> {
-        let modules = link.require(&["MODULE", "LIST"]).ok();
-        self.modules = (modules.iter().flat_map(|list| list.as_array().unwrap_or_default()))
+        let listed = link.require(&["MODULE", "LIST"]).ok();
+        self.modules = (listed.iter().flat_map(|list| list.as_array().unwrap_or_default()))
             .filter_map(|module| Record::from_pairs(module).0.remove("name"))
-            .filter(|name| !BUILT_IN_MODULES.contains(&name.as_str()))
+            .filter(|name| !modules::is_built_in(name))
             .collect();
         let major = info.get("redis_version").split('.').next().and_then(|n| n.parse().ok());
-        if modules.is_some() && self.modules.is_empty() && major.is_some_and(|n: u32| n < 8) {
+        if listed.is_some() && self.modules.is_empty() && major.is_some_and(|n: u32| n < 8) {
             // Such a server has only the classic types.
             return Ok(());
+        }
+        let mut own_commands = Vec::new();
+        for name in self.modules.iter().filter(|it| !modules::is_known(it.as_bytes())) {
+            match link.require(&["COMMAND", "LIST", "FILTERBY", "MODULE", name]) {
+                Ok(list) => {
+                    own_commands.extend(items(&list).iter().map(|it| text(it).to_ascii_uppercase()))
+                }
+                Err(_) => self.opaque_modules.push(name.clone()),
+            }
         }
         let stats = Info::parse(&text(&link.require(&["INFO", "commandstats"])?));
         self.commands = (stats.0.0.keys().filter_map(|name| name.strip_prefix("cmdstat_")))
             .map(str::to_ascii_uppercase)
-            .filter(|name| is_unsupported_command(name))
+            .filter(|name| is_unsupported_command(name) || own_commands.contains(name))
             .collect();
         self.commands.sort();
         if self.modules.iter().any(|name| name == "search")
@@ -93,6 +103,13 @@ impl Unsupported {
         Err(Failure::other("the limit was reached; `--scan-keys 0` checks all keys"))
     }
 
+    /// Why a move cannot know that it loses nothing, in the same form as [`Unsupported::risks`].
+    pub fn doubts(&self) -> impl Iterator<Item = String> {
+        self.opaque_modules.iter().map(|name| {
+            format!("has the module {name}, which Redoubt does not load, and cannot show that it is unused. Unload it first.")
+        })
+    }
+
     /// What would be lost, each as the rest of a sentence about the master.
     pub fn risks(&self) -> Vec<String> {
         let mut found = Vec::new();
@@ -120,7 +137,10 @@ impl Unsupported {
 }
 
 /// Array commands begin with AR and vector set commands with V, and no classic command does. Module commands have a dot
-/// by convention. `FT._LIST` is the doctor's own call.
+/// by convention.
 fn is_unsupported_command(name: &str) -> bool {
-    name.starts_with("AR") || name.starts_with('V') || (name.contains('.') && name != "FT._LIST")
+    let is_of_module = name.contains('.') || modules::is_command(name.as_bytes());
+    name.starts_with("AR")
+        || name.starts_with('V')
+        || (is_of_module && !modules::is_idle_command(name.as_bytes()))
 }

@@ -1,6 +1,6 @@
 //! The lines to type to try a set-up, as it is now.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::layout;
 use super::options::DEFAULT_DIR;
@@ -23,7 +23,7 @@ pub fn lines(snapshot: &Snapshot) -> Vec<String> {
         .or(snapshot.nodes.first())
         .map_or(0, |node| node.member.port);
     let sentinel = snapshot.sentinels.first().map_or(0, |sentinel| sentinel.member.port);
-    let name = &snapshot.master_name;
+    let name = stdx::shell_word(&snapshot.master_name);
     let dir = dir_option(&snapshot.dir);
     let mut lines = Vec::new();
     if snapshot.password {
@@ -140,12 +140,17 @@ pub fn program() -> String {
     let Ok(own) = std::env::current_exe() else { return "redoubt".into() };
     let name = own.file_name().unwrap_or_default();
     let found = std::env::var_os("PATH").is_some_and(|path| leads_to(&path, Path::new(name), &own));
-    if found { name.to_string_lossy().into_owned() } else { layout::display(&own) }
+    if found { stdx::shell_word(&name.to_string_lossy()) } else { path_word(&own) }
 }
 
 fn leads_to(path: &std::ffi::OsStr, name: &Path, own: &Path) -> bool {
     let first = std::env::split_paths(path).map(|dir| dir.join(name)).find(|file| file.exists());
     first.and_then(|file| file.canonicalize().ok()).is_some_and(|file| file == own)
+}
+
+/// A path as an argument of a printed command.
+pub fn path_word(path: &Path) -> String {
+    stdx::shell_word(&layout::display(path))
 }
 
 /// ` --dir DIR`, or nothing for the default folder below the current one.
@@ -154,11 +159,5 @@ fn dir_option(dir: &str) -> String {
     if default.is_ok_and(|default| default == Path::new(dir)) {
         return String::new();
     }
-    let shown = layout::display(&PathBuf::from(dir));
-    let plain = shown.bytes().all(|b| b.is_ascii_alphanumeric() || b"/._-".contains(&b));
-    if plain {
-        format!(" --dir {shown}")
-    } else {
-        format!(" --dir '{}'", shown.replace('\'', "'\\''"))
-    }
+    format!(" --dir {}", path_word(Path::new(dir)))
 }

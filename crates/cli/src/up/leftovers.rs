@@ -26,7 +26,7 @@ pub fn lock(layout: &Layout) -> Result<File, String> {
         Err(TryLockError::WouldBlock) => {
             let pid = State::load(layout).ok().flatten().and_then(|state| state.supervisor);
             let pid = pid.map_or(String::new(), |process| format!(", pid {}", process.pid));
-            let (program, dir) = (hints::program(), layout::display(&layout.dir));
+            let (program, dir) = (hints::program(), hints::path_word(&layout.dir));
             Err(format!(
                 "an `up` is running on {dir} already{pid}; `{program} status --dir {dir}` shows \
                  it, `{program} down --dir {dir}` stops it, another --dir starts a second one"

@@ -146,7 +146,7 @@ fn wait_until_ready(
         out.write_all(text.as_bytes())
             .and_then(|()| out.flush())
             .map_err(|error| format!("standard output: {error}"))?;
-        let dir = layout::display(&layout.dir);
+        let dir = hints::path_word(&layout.dir);
         if ended.is_some() {
             return Err(format!("`up` has ended; its log is {}", layout::display(&layout.log())));
         }

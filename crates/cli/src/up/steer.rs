@@ -46,7 +46,7 @@ fn show_status(options: &StatusOptions) -> Result<ExitCode, String> {
                 .unwrap_or("DIR".into());
             eprintln!(
                 "For a machine of `redoubt node`, run `redoubt group status --dir {}`.",
-                dir.display()
+                stdx::shell_word(&dir.to_string_lossy())
             );
         }
         return Ok(ExitCode::FAILURE);
@@ -233,7 +233,7 @@ fn layout(dir: &Path) -> Result<Layout, String> {
 }
 
 fn not_running(layout: &Layout) -> String {
-    let (program, dir) = (hints::program(), layout::display(&layout.dir));
+    let (program, dir) = (hints::program(), hints::path_word(&layout.dir));
     let mut text = format!(
         "no `up` runs on {dir}; `{program} up --dir {dir}` starts one, --dir names another directory"
     );

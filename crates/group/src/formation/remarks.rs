@@ -15,6 +15,12 @@ impl Formation {
             .warning
             .iter()
             .for_each(|text| card.add_remark(Code::Options, text.clone()));
+        if let Some(what) = &self.saved.source.left_behind {
+            let text = format!(
+                "The file that it has loaded {what} This note ends at a start without --from."
+            );
+            card.add_remark(Code::LeftBehind, text);
+        }
         if self.has_unread_source() && self.saved.source.was_empty == Some(true) {
             let text = "has NOT READ its --from, because its directory already held a group, which was empty. To move in, stop the machines, move their \
                         directories away, and start them again. To keep this group, remove --from.";

@@ -58,8 +58,8 @@ pub fn resets(view: &View) -> Vec<Finding> {
             "has set its earlier data aside as {}, because the source has restarted or was given up. The group MAY LACK KEYS from before that. \
                  `redoubt backup restore {} --to {}` adds the missing ones. Afterwards move the files elsewhere.",
             paths.join(", "),
-            paths.first()?,
-            card.me.address()
+            stdx::shell_word(paths.first()?),
+            stdx::shell_word(&card.me.address().to_string())
         );
         let when = if view.roster.source().is_some() {
             " The restore has to wait for the cutover."

@@ -183,7 +183,11 @@ impl Card {
 
     /// Adds a remark, also where 0.3.0 looks for it.
     pub fn add_remark(&mut self, code: Code, text: String) {
-        let older = if code == Code::Options { &mut self.advice } else { &mut self.problems };
+        let older = if matches!(code, Code::Options | Code::LeftBehind) {
+            &mut self.advice
+        } else {
+            &mut self.problems
+        };
         older.push(text.clone());
         self.remarks.push(Remark { code, text });
     }

@@ -48,6 +48,7 @@ stdx::word_enum! {
         Replaced = "replaced",
         SetAside = "set-aside",
         ForeignFile = "foreign-file",
+        LeftBehind = "left-behind",
         RefusedReload = "refused-reload",
         OtherServer = "other-server",
         OtherGroup = "other-group",

@@ -105,6 +105,9 @@ pub struct SourceNotes {
     pub was_empty: Option<bool>,
     /// Why the file that it has loaded may be outdated.
     pub warning: Option<String>,
+    /// What that file has and the group lacks, as the rest of a sentence about the file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub left_behind: Option<String>,
 }
 
 impl SourceNotes {

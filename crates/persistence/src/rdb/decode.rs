@@ -485,7 +485,7 @@ impl<R: Read> Decoder<'_, R> {
 }
 
 /// A module type's ID is its name in nine digits of URL-safe base 64, then ten bits of version.
-fn module_type_name(id: u64) -> String {
+pub(super) fn module_type_name(id: u64) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (0..9).map(|at| char::from(DIGITS[(id >> (58 - 6 * at)) as usize & 63])).collect()
 }

@@ -111,6 +111,8 @@ struct Parser<R> {
     options: ReadOptions,
     version: u32,
     is_strict: bool,
+    /// What modules have stored outside the keys.
+    module_data: Vec<String>,
 }
 
 impl<R: Read> RdbReader<R> {
@@ -123,6 +125,7 @@ impl<R: Read> RdbReader<R> {
             options,
             version: 0,
             is_strict: false,
+            module_data: Vec::new(),
         };
         RdbReader { parser, state: State::Start }
     }
@@ -142,6 +145,23 @@ impl<R: Read> RdbReader<R> {
     /// Bytes taken in so far.
     pub fn offset(&self) -> u64 {
         self.parser.src.offset()
+    }
+
+    /// What it has passed over so far because only a module could use it, as the rest of a sentence about the file.
+    pub fn left_behind(&self) -> Option<String> {
+        let all = &self.parser.module_data;
+        (!all.is_empty()).then(|| {
+            format!(
+                "has {}, which are left behind, because Redoubt loads no modules.",
+                all.join(" and ")
+            )
+        })
+    }
+
+    /// Reads and drops everything up to the end.
+    pub fn skip_to_end(&mut self) -> Result<(), RdbError> {
+        while !matches!(self.next_event()?, Event::Eof { .. }) {}
+        Ok(())
     }
 
     /// The input, and the bytes behind what was taken in that were read from it already: what
@@ -336,7 +356,7 @@ impl<R: Read> Parser<R> {
     }
 
     /// Passes over what a module stored beside the keys: its id, when it wants the data, and items
-    /// that say their own kind.
+    /// that say their own kind. An unused module writes no string, and one that is unknown is trusted only with zeros.
     fn skip_module_aux(&mut self) -> Result<(), RdbError> {
         const ITEM_END: u64 = 0;
         const ITEM_SIGNED: u64 = 1;
@@ -344,27 +364,34 @@ impl<R: Read> Parser<R> {
         const ITEM_FLOAT: u64 = 3;
         const ITEM_DOUBLE: u64 = 4;
         const ITEM_STRING: u64 = 5;
-        self.src.length()?;
+        const NAMED_MAX: usize = 16;
+        let name = super::decode::module_type_name(self.src.length()?);
+        let known = stdx::modules::keyless_data(&name);
         let at = self.src.offset();
         let item = self.src.length()?;
         if item != ITEM_UNSIGNED {
             return Err(RdbError::malformed(at, "a module's 'when' item", item.to_string()));
         }
         self.src.length()?;
+        let mut has_data = false;
         loop {
             let at = self.src.offset();
-            match self.src.length()? {
-                ITEM_END => return Ok(()),
-                ITEM_SIGNED | ITEM_UNSIGNED => {
-                    self.src.length()?;
-                }
-                ITEM_FLOAT => self.src.skip(4)?,
-                ITEM_DOUBLE => self.src.skip(8)?,
-                ITEM_STRING => self.src.skip_string()?,
+            has_data |= match self.src.length()? {
+                ITEM_END => break,
+                ITEM_SIGNED | ITEM_UNSIGNED => self.src.length()? != 0 && known.is_none(),
+                ITEM_FLOAT => self.src.array()? != [0; 4],
+                ITEM_DOUBLE => self.src.array()? != [0; 8],
+                ITEM_STRING => self.src.skip_string().map(|()| true)?,
                 other => {
                     return Err(RdbError::malformed(at, "a module item", other.to_string()));
                 }
-            }
+            };
         }
+        let what =
+            known.map_or_else(|| format!("records of the module type '{name}'"), String::from);
+        if has_data && !self.module_data.contains(&what) && self.module_data.len() < NAMED_MAX {
+            self.module_data.push(what);
+        }
+        Ok(())
     }
 }

@@ -5,6 +5,7 @@
 
 use super::folder::{OWNER_FILE, has_data, has_owner};
 use config::{Config, Loaded};
+use persistence::rdb::{RdbReader, ReadOptions};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -95,6 +96,15 @@ pub fn prepare_aof(loaded: &mut Loaded, basic: &Config, dir: &Path) -> Result<()
     let has_parts = fs::read_dir(dir.join(config.appenddirname.as_path()))
         .is_ok_and(|mut entries| entries.next().is_some());
     if rdb.is_file() && !has_parts {
+        // A copy that does not load would hide the RDB from every later start.
+        let check = |file| {
+            RdbReader::new(file, ReadOptions { checksum: config.rdbchecksum, ..Default::default() })
+                .skip_to_end()
+        };
+        let checked = File::open(&rdb)
+            .map_err(|it| it.to_string())
+            .and_then(|file| check(file).map_err(|it| it.to_string()));
+        checked.map_err(|why| format!("Cannot load {}: {why}", rdb.display()))?;
         // An RDB is a valid single-file AOF, which the loader converts.
         let temp = dir.join("temp-from-rdb");
         copy_synced(&rdb, &temp)

@@ -46,6 +46,7 @@ fn run(options: &Options, path: &Path, service: &Service) {
 /// It is a process of its own, so that its memory does not count toward `maxmemory`.
 fn restore(options: &Options, path: &Path) -> Result<(), String> {
     let saved = service::file::read(&options.dir())?.ok_or("the machine's file is missing")?;
+    let path = service::source_file(path, options).map_err(|it| it.to_string())?;
     let (program, target) = (cli::up::own_program(), options.local(options.data_port));
     let mut command = Command::new(&program);
     command.args([cli::up::CHILD_SUBCOMMAND, &std::process::id().to_string()]).arg(&program);

@@ -112,6 +112,7 @@ pub fn load_front<R: Read>(
     })
     .map_err(|text| for_log(node, text))?;
     say_loaded(&report);
+    reader.left_behind().iter().for_each(|what| crate::log::warning(&format!("The RDB {what}")));
     node.persistence().note_loaded_keys(report.keys, report.expired);
     Ok((report, reader))
 }

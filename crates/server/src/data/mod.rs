@@ -142,8 +142,8 @@ pub struct Supervisor {
     pub saves_at_shutdown: bool,
     /// The user has given `shutdown-on-sigterm` or `shutdown-on-sigint`, so `force` is meant even without an AOF.
     pub has_signal_flags: bool,
-    /// An RDB in the directory is the machine's own copy of another file.
-    pub owns_rdb: bool,
+    /// Present if the first data files are not in their place yet.
+    pub staged: Option<Staged>,
     /// `backup-to` is set.
     pub has_backup: bool,
     /// Present with `--shards`.
@@ -152,6 +152,14 @@ pub struct Supervisor {
     pub masters: Box<dyn Fn() -> Masters + Send + Sync>,
     /// Is told of data files that do not load, and may wait. True once they are out of the way.
     pub repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
+}
+
+/// Data files that are loaded from a subdirectory, so that another server's files can stay where they are meanwhile.
+pub struct Staged {
+    /// The subdirectory's name.
+    pub dir: &'static str,
+    /// Is told that they have loaded, and waits. True once they are in their usual place.
+    pub settle: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Role for Server {
@@ -355,14 +363,13 @@ impl Startup {
         }
         let Found { manifest, chain, data, restored } =
             startup::load(&node, &mut worker, config, &self.tools, self.sync.file())?;
-        if let Some(supervisor) = &self.tools.supervisor {
+        if self.tools.supervisor.is_some() {
             // The last shutdown has saved it in place of an AOF.
             let stood_in =
                 self.sync.file().last_complete().zip(data.as_ref()).is_some_and(|(last, data)| {
                     !last.is_aof && (&last.history, last.offset) == (&data.history, data.offset)
                 });
-            let is_spare =
-                config.appendonly && chain.is_none() && (supervisor.owns_rdb || stood_in);
+            let is_spare = config.appendonly && chain.is_none() && stood_in;
             self.tools.rdb.watch(config.dbfilename.as_path(), chain.is_none(), is_spare);
         }
         // Loading is no traffic; errors in it count.

@@ -39,9 +39,15 @@ pub fn load(
     let may_choose = node.in_sync().is_on() || tools.supervisor.is_some();
     let is_volatile = !config.appendonly && !super::shutdown::saves_by_default(tools);
     let sync = may_choose.then_some(sync);
+    let staged = tools.supervisor.as_ref().and_then(|it| it.staged.as_ref());
+    let moved = staged.map(|it| in_subdirectory(config, it.dir));
+    let config = moved.as_ref().unwrap_or(config);
     let mut loader = Loader { node, worker, config, files: Files::new(config), sync, is_volatile };
     loop {
         let damage = match loader.load() {
+            Ok(_) if staged.is_some_and(|it| !(it.settle)()) => {
+                return Err("The loaded data is dropped, because no group has taken it.".into());
+            }
             Ok(found) => return Ok(found),
             Err(damage) => damage,
         };
@@ -53,6 +59,12 @@ pub fn load(
         tools.set_aside.refresh();
         loader.start_over();
     }
+}
+
+fn in_subdirectory(config: &Config, dir: &str) -> Config {
+    let inside = |name: &config::Text| [dir.as_bytes(), b"/", name.as_bytes()].concat().into();
+    let (appenddirname, dbfilename) = (inside(&config.appenddirname), inside(&config.dbfilename));
+    Config { appenddirname, dbfilename, ..config.clone() }
 }
 
 struct Loader<'a> {
@@ -70,6 +82,9 @@ impl Loader<'_> {
     fn load(&mut self) -> Result<Found, Damage> {
         let (config, files) = (self.config, &self.files);
         let mut manifest = files.read_manifest().map_err(|why| Damage::of_aof(files, why))?;
+        if config.appendonly && manifest.is_empty() && aof::load::has_single_file(files) {
+            return self.load_single_file(manifest);
+        }
         if config.appendonly {
             let now = self.worker.now.unix().secs();
             leftovers::set_parts_aside(&files.dir, &files.filename, &manifest, now)
@@ -92,6 +107,20 @@ impl Loader<'_> {
             }
         }
         self.load_kind(config.appendonly, manifest)
+    }
+
+    /// The AOF of Redis 6 moves into the AOF's directory only once it has loaded, so that Redis still finds it after a refusal.
+    fn load_single_file(&mut self, mut manifest: Manifest) -> Result<Found, Damage> {
+        let fatal = |why| Damage { files: Vec::new(), why };
+        let (now, files) = (self.worker.now.unix().secs(), self.files.clone());
+        leftovers::set_parts_aside(&files.dir, &files.filename, &manifest, now).map_err(fatal)?;
+        self.files.dir = ".".into();
+        let found = self.load_aof(aof::load::single_file_manifest(&files));
+        self.files = files;
+        let path = os::folder().join(self.config.appendfilename.as_path());
+        let found = found.map_err(|why| Damage { files: vec![path], why })?;
+        aof::load::upgrade(&self.files, &mut manifest).map_err(fatal)?;
+        Ok(Found { manifest, ..found })
     }
 
     fn start_over(&self) {

@@ -19,6 +19,14 @@ pub fn disabled_commands(link: &mut Link) -> Result<Option<String>, Failure> {
          applications' users after the cutover.", missing.join(", ").to_uppercase(), missing.join(" -"))))
 }
 
+/// A module can matter without any command or key, as one does that checks logins.
+pub fn modules(link: &mut Link) -> Result<Option<String>, Failure> {
+    let listed = link.optional(&["MODULE", "LIST"])?;
+    let names = items(&listed).iter().filter_map(|it| Record::from_pairs(it).0.remove("name"));
+    let names = Vec::from_iter(names.filter(|name| !stdx::modules::is_built_in(name)));
+    Ok((!names.is_empty()).then(|| format!("The source's modules stay behind: {}. The machines have found no key or command of theirs in use.", printable(&names.join(", ")))))
+}
+
 /// The source's limits that are higher than the machines', and do not come along.
 pub fn limits(
     source: &Record,

@@ -1,26 +1,25 @@
-//! `--from FILE`: copies an RDB or AOF into the machine's directory, where its data node loads it like its own.
+//! `--from FILE`: finds the RDB or AOF that the option means, and checks it.
 
 use super::choice;
 use crate::Options;
 use crate::file::{self, EARLIER_DIR};
 use group::wire::Found;
 use os::fs::{self, File};
-use os::privacy::Holds;
-use persistence::aof::Manifest;
-use runtime::state_file;
+use persistence::aof::{AofEvent, AofReader, Manifest};
+use persistence::rdb::{RdbReader, ReadOptions};
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 /// The files of a source, in the order in which they load.
-struct Parts {
-    paths: Vec<PathBuf>,
-    begins_with_rdb: bool,
+pub(super) struct Parts {
+    pub paths: Vec<PathBuf>,
+    pub begins_with_rdb: bool,
 }
 
 impl Parts {
-    fn find(path: &Path, options: &Options) -> io::Result<Parts> {
+    pub fn find(path: &Path, options: &Options) -> io::Result<Parts> {
         let is_manifest = |path: &Path| path.extension().is_some_and(|it| it == "manifest");
         let path = chosen(path, options)?;
         let mut paths = vec![path.clone()];
@@ -42,6 +41,36 @@ impl Parts {
         }
     }
 
+    /// Fails for an RDB that does not load, and returns what a load leaves behind. A data node judges the commands of an AOF
+    /// before there is a group, except with shards.
+    fn check(&self, options: &Options) -> io::Result<Option<String>> {
+        let mut left_behind = None;
+        for (at, path) in self.paths.iter().enumerate() {
+            let invalid = |why: String| {
+                io::Error::other(format!(
+                    "{} does not load: {}",
+                    path.display(),
+                    topology::printable(&why)
+                ))
+            };
+            let mut commands = if at == 0 && self.begins_with_rdb {
+                let read =
+                    ReadOptions { checksum: options.config.rdbchecksum, ..Default::default() };
+                let mut rdb = RdbReader::new(File::open(path)?, read);
+                rdb.skip_to_end().map_err(|error| invalid(error.to_string()))?;
+                left_behind = rdb.left_behind();
+                let (offset, (file, ahead)) = (rdb.offset(), rdb.into_parts());
+                AofReader::behind(file, ahead, offset)
+            } else {
+                AofReader::new(File::open(path)?)
+            };
+            if options.sharding.is_some() && path.extension().is_none_or(|it| it != "rdb") {
+                check_commands(&mut commands).map_err(invalid)?;
+            }
+        }
+        Ok(left_behind)
+    }
+
     fn checksum(&self) -> io::Result<u64> {
         let mut sum = 0_u64;
         for path in &self.paths {
@@ -58,7 +87,26 @@ impl Parts {
     }
 }
 
-fn chosen(path: &Path, options: &Options) -> io::Result<PathBuf> {
+/// Damage is left to the restore, which can tell it from what a crash leaves at the end.
+fn check_commands(reader: &mut AofReader<File>) -> Result<(), String> {
+    loop {
+        match reader.next_event() {
+            Ok(AofEvent::Command(args)) => {
+                if let Some(feature) = commands::unsupported_feature(args.at(0)) {
+                    let name = args.at(0).escape_ascii();
+                    return Err(format!(
+                        "it has the command {name}, and {feature} are not supported"
+                    ));
+                }
+            }
+            Ok(AofEvent::Annotation(_)) => {}
+            Ok(AofEvent::Eof) | Err(_) => return Ok(()),
+        }
+    }
+}
+
+/// The RDB, AOF or manifest that `--from` means.
+pub fn chosen(path: &Path, options: &Options) -> io::Result<PathBuf> {
     choice::pick(&locate(path, options), &options.config, options.given.contains(&"appendonly"))
 }
 
@@ -86,7 +134,7 @@ pub fn refusal(path: &Path, why: &str) -> String {
     )
 }
 
-/// Whether the source is among the files of a server that had this directory. Those are set aside before it is copied.
+/// Whether the source is among the files of a server that had this directory. Those are set aside once a group has the data.
 pub fn is_in_the_way(path: &Path, options: &Options) -> bool {
     let files = file::server_files(&options.dir(), &options.config);
     fs::canonicalize(path).is_ok_and(|path| {
@@ -97,7 +145,7 @@ pub fn is_in_the_way(path: &Path, options: &Options) -> bool {
     })
 }
 
-/// Where the source is, in case it has been set aside.
+/// Where the source is. Releases before 0.5.0 set it aside before they knew that it loads.
 fn locate(path: &Path, options: &Options) -> PathBuf {
     let dir = fs::canonicalize(options.dir()).ok();
     let parent = path.ancestors().find(|it| fs::canonicalize(it).ok() == dir);
@@ -110,99 +158,14 @@ fn locate(path: &Path, options: &Options) -> PathBuf {
     aside.filter(|aside| fs::metadata(path).is_err() || is_emptied(aside)).unwrap_or(path.into())
 }
 
-pub fn examine(path: &Path, options: &Options) -> Found {
+/// Reads the source without changing anything. Also returns what no load will keep of it.
+pub fn examine(path: &Path, options: &Options) -> (Found, Option<String>) {
     let at = locate(path, options);
     if fs::metadata(&at).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        return Found::Absent(refusal(
-            path,
-            "there is no such file. A server is named as HOST:PORT",
-        ));
+        let why = "there is no such file. A server is named as HOST:PORT";
+        return (Found::Absent(refusal(path, why)), None);
     }
-    let checksum = Parts::find(path, options).and_then(|parts| parts.checksum());
-    checksum
-        .map_or_else(|error| Found::Refused(refusal(path, &os::sys::reason(&error))), Found::File)
-}
-
-/// The copies to make.
-pub struct Plan {
-    copies: Vec<(PathBuf, PathBuf)>,
-    /// Further files, with their contents.
-    texts: Vec<(PathBuf, Vec<u8>)>,
-}
-
-impl Plan {
-    /// The copy is of the kind that the node is configured for. It would start empty if one of the other kind failed to load.
-    pub fn new(path: &Path, options: &Options) -> io::Result<Plan> {
-        let (dir, config) = (options.dir(), &options.config);
-        let earlier = file::server_files(&dir, config);
-        if !earlier.is_empty() {
-            file::set_aside(&dir, &earlier)?;
-        }
-        let Parts { paths, begins_with_rdb } = Parts::find(path, options)?;
-        if !config.appendonly {
-            return match &paths[..] {
-                [rdb] if begins_with_rdb && rdb.extension().is_some_and(|it| it == "rdb") => {
-                    Ok(Plan {
-                        copies: vec![(rdb.clone(), dir.join(config.dbfilename.as_path()))],
-                        texts: Vec::new(),
-                    })
-                }
-                _ => Err(io::Error::other(
-                    "with `appendonly no`, only a file that ends in .rdb can be loaded",
-                )),
-            };
-        }
-        let (name, mut manifest) = (config.appendfilename.as_bytes(), Manifest::default());
-        manifest.replace_base(name, begins_with_rdb, 0);
-        for _ in 1..paths.len() {
-            manifest.push_incr(manifest.next_incr(name));
-        }
-        let target =
-            |name: &[u8]| dir.join(config.appenddirname.as_path()).join(OsStr::from_bytes(name));
-        let copies = paths.into_iter().zip(manifest.files().map(|it| target(&it.name))).collect();
-        let mut texts = vec![(target(&[name, b".manifest"].concat()), manifest.to_bytes())];
-        if manifest.incrs.is_empty() {
-            // The node will append to this one.
-            texts.push((target(&manifest.next_incr(name).name), Vec::new()));
-        }
-        Ok(Plan { copies, texts })
-    }
-
-    pub fn targets(&self) -> Vec<PathBuf> {
-        self.copies
-            .iter()
-            .map(|it| &it.1)
-            .chain(self.texts.iter().map(|it| &it.0))
-            .cloned()
-            .collect()
-    }
-
-    pub fn copy(&self) -> io::Result<()> {
-        let write = |target: &Path, mode: u32, from: &mut dyn Read| {
-            target.parent().map_or(Ok(()), file::create_dir)?;
-            let mut file = Holds::CopyOf(mode).create(target)?;
-            io::copy(from, &mut file)?;
-            file.sync_all().and_then(|()| state_file::sync_dir_of(target))
-        };
-        for (path, target) in &self.copies {
-            let mode =
-                std::os::unix::fs::PermissionsExt::mode(&os::fs::metadata(path)?.permissions());
-            write(target, mode, &mut io::BufReader::with_capacity(1 << 20, File::open(path)?))?;
-        }
-        let mut texts = self.texts.iter().filter(|(_, text)| !text.is_empty());
-        texts.try_for_each(|(target, text)| write(target, 0o666, &mut &text[..]))
-    }
-}
-
-/// Removes the copies of a founding that did not happen, and their node's state. Whatever stays counts as another server's data.
-pub fn discard(copies: &[PathBuf], options: &Options) {
-    let is_state =
-        |path: &PathBuf| path.file_name().is_some_and(|it| it.as_bytes().starts_with(b"redoubt-"));
-    let state = file::server_files(&options.dir(), &options.config).into_iter().filter(is_state);
-    let copies = copies.iter().filter(|path| path.starts_with(options.dir())).cloned();
-    for path in copies.chain(state) {
-        state_file::forget(&path);
-        _ = fs::remove_file(path);
-    }
-    _ = fs::remove_dir(options.dir().join(options.config.appenddirname.as_path()));
+    let read = |parts: Parts| Ok((Found::File(parts.checksum()?), parts.check(options)?));
+    let found = Parts::find(path, options).and_then(read);
+    found.unwrap_or_else(|error| (Found::Refused(refusal(path, &os::sys::reason(&error))), None))
 }

@@ -1,8 +1,9 @@
 //! What a machine does about `--from` before it has a group: it checks the source, and loads it if that is a file.
 
 use super::access::Access;
-use super::files::{self, Plan};
+use super::files;
 use super::source::Connection;
+use super::staging::{self, Plan};
 use crate::Options;
 use crate::board::Event;
 use crate::origin::Source;
@@ -13,6 +14,7 @@ use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
 use runtime::log;
 use runtime::tls::Tls;
+use server::data::Staged;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
@@ -36,12 +38,14 @@ pub struct Intake {
     /// Dropping it ends the checks.
     checks: Option<Sender<()>>,
     load: Load,
-    damage: Option<String>,
+    damage: Option<(String, Sender<()>)>,
+    /// The data node has loaded the copy, and waits for this.
+    loaded: Option<Sender<()>>,
 }
 
 impl Intake {
     pub fn new(options: Arc<Options>, tls: Arc<Tls>, events: Sender<Event>) -> Intake {
-        Intake { options, tls, events, checks: None, load: Load::Idle, damage: None }
+        Intake { options, tls, events, checks: None, load: Load::Idle, damage: None, loaded: None }
     }
 
     /// Whether the data node must run although there is no group. It has no record, so it serves nobody.
@@ -49,9 +53,25 @@ impl Intake {
         matches!(self.load, Load::Loading)
     }
 
-    /// The data node cannot load the copy.
-    pub fn note_damage(&mut self, why: String) {
-        self.damage = Some(why);
+    /// For a data node that starts now.
+    pub fn staged(&self) -> Option<Staged> {
+        let events = self.events.clone();
+        let settle = move || {
+            let (done, is_done) = channel();
+            events.send(Event::Loaded(done)).is_ok() && is_done.recv().is_ok()
+        };
+        self.is_loading()
+            .then(|| Staged { dir: crate::file::STAGING_DIR, settle: Box::new(settle) })
+    }
+
+    /// See [`Event::Loaded`].
+    pub fn note_loaded(&mut self, done: Sender<()>) {
+        self.loaded = Some(done);
+    }
+
+    /// The data node cannot load the copy. It gets no answer, because its own end would hide the cause.
+    pub fn note_damage(&mut self, why: String, done: Sender<()>) {
+        self.damage = Some((why, done));
     }
 
     /// Call it only while [`Formation::saved`] is on disk. An error is why the machine must exit.
@@ -61,6 +81,11 @@ impl Intake {
         formation: &mut Formation,
         roles: &Roles,
     ) -> Result<(), String> {
+        if let Some(done) = self.loaded.as_ref().filter(|_| formation.saved().roster.is_some()) {
+            staging::commit(&self.options)?;
+            _ = done.send(());
+            self.loaded = None;
+        }
         let is_needed = formation.saved().roster.is_none() && formation.need() != Need::Nothing;
         let Some(source) = self.options.from.as_ref().filter(|_| is_needed).cloned() else {
             self.checks = None;
@@ -69,12 +94,11 @@ impl Intake {
         match source {
             Source::File(path) if formation.need() == Need::Load => {
                 self.load(now, &path, formation, roles).map_err(|why| {
-                    formation
-                        .saved()
-                        .imported
-                        .iter()
-                        .for_each(|copies| files::discard(copies, &self.options));
-                    formation.set_imported(Vec::new());
+                    if let Some(copies) = &formation.saved().imported {
+                        staging::discard(copies, &self.options);
+                        // The data node may still write its state, which the next start then removes.
+                        formation.set_imported(Vec::new());
+                    }
                     files::refusal(&path, &why)
                 })
             }
@@ -87,10 +111,17 @@ impl Intake {
         let (options, events, (stop, stopped)) =
             (Arc::clone(&self.options), self.events.clone(), channel());
         self.checks = Some(stop);
+        let notes = events.clone();
         let tell = move |found: Found| _ = events.send(Event::Input(Input::Found(found)));
         let server = match source {
             Source::File(path) => {
-                return runtime::spawn("source", move || tell(files::examine(&path, &options)));
+                return runtime::spawn("source", move || {
+                    let (found, left_behind) = files::examine(&path, &options);
+                    left_behind
+                        .into_iter()
+                        .for_each(|what| _ = notes.send(Event::LeftBehind(what)));
+                    tell(found);
+                });
             }
             Source::Server(server, _) => server,
         };
@@ -135,16 +166,14 @@ impl Intake {
                 Err(_) => Load::Copying(result),
             },
             Load::Loading => {
-                if let Some(why) = self.damage.take() {
-                    return Err(format!(
-                        "its copy does not load, and the lines above say where. {why}"
-                    ));
+                if let Some((why, _)) = &self.damage {
+                    return Err(format!("its copy does not load. {why}"));
                 }
                 if let Some(why) = super::memory_shortage(os::memory::allocated(), &self.options) {
                     return Err(format!("it {why}"));
                 }
                 match roles.data.as_ref().map(|data| data.role().node()) {
-                    Some(node) if !node.persistence().is_loading() => {
+                    Some(node) if self.loaded.is_some() => {
                         log::notice(&format!(
                             "Loaded {} keys from {}",
                             node.keyspace().key_count(),

@@ -34,9 +34,12 @@ pub fn read(link: &mut Link, options: &Options) -> Result<Result<Carried, String
         (link.require(&["ACL", "LIST"])?, link.optional(&["CONFIG", "GET", "*"])?);
     let lines = items(&users).iter().filter_map(|line| line.as_bytes());
     let (config, disabled) = (Record::from_pairs(&config), differences::disabled_commands(link)?);
+    let modules = differences::modules(link)?;
     Ok(choose(lines, &config, options).map(|mut carried| {
         carried.warnings.extend(
-            differences::limits(&config, &carried.directives, &options.config).chain(disabled),
+            differences::limits(&config, &carried.directives, &options.config)
+                .chain(disabled)
+                .chain(modules),
         );
         carried
     }))

@@ -18,9 +18,8 @@ const FENCE_PORT: u16 = 1;
 const NAME: &str = "redoubt-move-";
 /// How many keys are checked for their types. A full sync finds the rest.
 const KEYS_CHECKED: u64 = 1_000_000;
-/// The modules that Redis 8 loads unasked. They matter only if they are used.
-const BUNDLED_MODULES: [&str; 4] = ["bf", "ReJSON", "search", "timeseries"];
-const BY_FILE: &str = "Or stop the writers, export an RDB file, and use --from FILE.";
+const BY_FILE: &str =
+    "Or stop the writers, and use `redoubt backup copy`, or --from FILE with an exported RDB.";
 
 /// A loopback address that tells this attempt's fence from any other.
 fn fence_host(attempt: &Attempt) -> String {
@@ -382,10 +381,6 @@ fn why_forbidden(link: &mut Link, user: &str) -> Result<Option<String>, Failure>
 
 fn why_unsupported(link: &mut Link, info: &Info) -> Option<String> {
     let found = Unsupported::inspect(link, info, KEYS_CHECKED);
-    let modules = found.modules.iter().filter(|name| !BUNDLED_MODULES.contains(&name.as_str()));
-    let modules = modules.map(|name| {
-        format!("has the module {name}, which Redoubt does not load. Unload it first.")
-    });
-    let risks: Vec<String> = found.risks().into_iter().chain(modules).collect();
+    let risks: Vec<String> = found.risks().into_iter().chain(found.doubts()).collect();
     (!risks.is_empty()).then(|| printable(&risks.join(" It ")))
 }

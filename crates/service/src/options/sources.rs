@@ -88,7 +88,7 @@ impl Sources {
                 values.push("yes".into());
             }
             let name = printable(&name.to_ascii_lowercase());
-            if !is_option(&name) && !["user", "include"].contains(&&*name) {
+            if !is_option(&name) && !["user", "include", "loadmodule"].contains(&&*name) {
                 let hint = nearest_option(&name)
                     .map_or("`redoubt node --help` lists them.".into(), |it| {
                         format!("Did you mean --{it}?")

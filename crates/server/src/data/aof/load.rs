@@ -451,6 +451,17 @@ impl Part<'_> {
     }
 }
 
+/// Whether the working directory has the AOF of a Redis before 7.
+pub fn has_single_file(files: &Files) -> bool {
+    os::fs::metadata(super::files::path_of(&files.filename)).is_ok_and(|it| it.is_file())
+}
+
+/// The manifest that has only that file.
+pub fn single_file_manifest(files: &Files) -> Manifest {
+    let base = Some(FileInfo { name: files.filename.clone(), seq: 1 });
+    Manifest { base, base_seq: 1, ..Manifest::default() }
+}
+
 /// A single file of a Redis before 7 becomes the base of a set.
 /// Source: redis 7.0 `aof.c:aofUpgradePrepare`.
 pub fn upgrade(files: &Files, manifest: &mut Manifest) -> Result<(), String> {
