@@ -1,5 +1,7 @@
 //! The command line of `redoubt backup`.
 
+mod copy;
+
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -62,6 +64,8 @@ enum Command {
     Verify(ArchiveArgs),
     /// Write one moment of an archive, an RDB or an AOF into a running group or cluster, or to an RDB file
     Restore(RestoreArgs),
+    /// Copy a running server or cluster into a group or cluster, with commands that any server allows
+    Copy(copy::CopyArgs),
     /// Delete the series of an earlier group
     Delete {
         #[command(flatten)]
@@ -276,6 +280,7 @@ pub fn main(
         }
         Command::Verify(archive) => archive.open().and_then(|archive| report::verify(&archive)),
         Command::Restore(args) => restore(args, machine_login),
+        Command::Copy(args) => args.run(machine_login),
         Command::Delete { archive, series, yes } => {
             archive.open().and_then(|archive| delete(&archive, series, yes))
         }
@@ -362,7 +367,7 @@ fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {
             slots: args.slots,
             pattern: args.pattern.map(OsString::into_vec),
         },
-        mode: if args.replace { Mode::Replace } else { args.merge.map_or(Mode::Skip, Mode::Merge) },
+        mode: Mode::new(args.replace, args.merge),
         with_settings: args.with_settings,
         checks_memory: !args.skip_memory_check,
         pins_database_0: args.pin_database_0,

@@ -37,10 +37,14 @@ pub struct Build {
 #[derive(Default)]
 pub struct Extras {
     pub libraries: Libraries,
+    /// The source has refused to show them.
+    pub has_unknown_libraries: bool,
     /// The last image of the group's settings.
     pub settings: Option<Vec<u8>>,
     /// By database and hash of the key: how many more RPUSH than LPUSH the log has.
     pub pushes: HashMap<(usize, u64), i64>,
+    /// See [`RdbReader::left_behind`].
+    pub left_behind: Option<String>,
     /// When the RDB was written, rounded down to a second.
     pub saved_at: Option<i64>,
 }
@@ -183,8 +187,7 @@ impl Dataset {
 
     /// Returns the reader, at the end of the RDB.
     pub fn load<R: Read>(&mut self, rdb: R) -> Result<RdbReader<R>> {
-        let options =
-            ReadOptions { decode: DecodeOptions { limits: self.env.limits }, checksum: true };
+        let options = ReadOptions { decode: self.decode_options(), checksum: true };
         let (mut reader, mut db) = (RdbReader::new(rdb, options), 0);
         loop {
             match reader.next_event().map_err(|error| anyhow!("{error}"))? {
@@ -205,13 +208,23 @@ impl Dataset {
                         Loaded::Text(text) => Entry::new_str(record.key, text, record.expire_at),
                         Loaded::Owned(value) => Entry::new(record.key, value, record.expire_at),
                     };
-                    ensure!(self.space.add_loaded(db, entry, 0).is_ok(), "it has a key twice");
+                    ensure!(self.add(db, entry)?, "it has a key twice");
                 }
                 Event::Eof { .. } => break,
                 _ => {}
             }
         }
+        self.extras.left_behind = reader.left_behind();
         Ok(reader)
+    }
+
+    pub fn decode_options(&self) -> DecodeOptions {
+        DecodeOptions { limits: self.env.limits }
+    }
+
+    /// False if it has that key already.
+    pub fn add(&mut self, db: usize, entry: Entry) -> Result<bool> {
+        Ok(self.space.add_loaded(database(Some(db as u64))?, entry, 0).is_ok())
     }
 
     /// Runs a record's commands. They succeeded on the master, so any error means that the result would be wrong.
@@ -289,7 +302,7 @@ impl Dataset {
         Ok(())
     }
 
-    fn add_library(&mut self, source: &[u8]) -> Result<()> {
+    pub fn add_library(&mut self, source: &[u8]) -> Result<()> {
         let header = scripting::header::library(source);
         let (name, _) = header.map_err(|why| anyhow!("{}", why.escape_ascii()))?;
         self.extras.libraries.insert(name, source.to_vec());

@@ -26,6 +26,11 @@ impl Client {
         self.stream.set_timeout(timeout);
     }
 
+    /// Changes the limit of [`Client::new`].
+    pub fn set_reply_limit(&mut self, reply_bytes_max: usize) {
+        self.reply_bytes_max = reply_bytes_max;
+    }
+
     /// The connection, for a protocol other than RESP. Every reply must have been received.
     pub fn into_stream(self) -> Stream {
         self.stream

@@ -3,7 +3,10 @@
 //! The source is read completely, and the target is checked, before the first write.
 
 mod archived;
+mod compare;
+pub(crate) mod copy;
 mod file;
+mod live;
 pub(crate) mod local;
 mod merge;
 mod moment;
@@ -12,6 +15,7 @@ mod overlaps;
 mod pipeline;
 mod plan;
 mod present;
+mod reader;
 mod staged;
 pub(crate) mod state;
 mod target;
@@ -50,6 +54,7 @@ const SKIPPED_SHOWN: usize = 10;
 pub enum Source {
     Archive(Box<Archived>),
     Files(local::Files),
+    Server(Box<live::Live>),
 }
 
 /// What becomes of keys that the target has.
@@ -59,6 +64,12 @@ pub enum Mode {
     Replace,
     /// Lists are merged, and other keys skipped.
     Merge(End),
+}
+
+impl Mode {
+    pub fn new(replaces: bool, merge: Option<End>) -> Mode {
+        if replaces { Mode::Replace } else { merge.map_or(Mode::Skip, Mode::Merge) }
+    }
 }
 
 pub struct Restore {
@@ -85,17 +96,24 @@ fn key_progress() -> ProgressBar {
 }
 
 impl Restore {
+    fn is_copy(&self) -> bool {
+        matches!(self.source, Source::Server(_))
+    }
+
     /// Without a `naming`, databases are stored as at the source.
-    fn rebuild(&self, naming: Option<Naming>, limits: structures::Limits) -> Result<State> {
+    fn rebuild(&mut self, naming: Option<Naming>, limits: structures::Limits) -> Result<State> {
         let build = Build { limits, counts_pushes: self.mode == Mode::Merge(End::Auto) };
         let db = self.filter.db.map(|(from, _)| from);
-        let rebuilt = match &self.source {
+        let rebuilt = match &mut self.source {
             Source::Archive(source) => archived::rebuild(source, self.moment, db, build),
             Source::Files(files) => files.rebuild(self.moment, db, build),
+            Source::Server(live) => live.rebuild(&self.filter, build),
         };
         let rebuilt = rebuilt.context("nothing was written")?;
         let state = State::new(rebuilt, self.filter.clone(), naming);
-        if state.items().next().is_none() {
+        if state.items().next().is_none() && self.is_copy() {
+            say!("Warning: the source has no keys in the selection.");
+        } else if state.items().next().is_none() {
             let sizes: Vec<_> = state
                 .sizes
                 .iter()
@@ -108,6 +126,7 @@ impl Restore {
             };
             say!("Warning: the selection is empty. At this point the source has {held}.");
         }
+        state.extras.left_behind.iter().for_each(|what| say!("Warning: the source {what}"));
         if let Some(flushed) = state.flushed_db.filter(|flushed| {
             db.is_none() && state.sizes.keys().any(|it| it.number() != *flushed as usize)
         }) {
@@ -119,7 +138,7 @@ impl Restore {
     }
 
     /// With `real_databases`, a cluster's data becomes a file for a single server.
-    pub fn into_file(self, path: &Path, real_databases: bool) -> Result<()> {
+    pub fn into_file(mut self, path: &Path, real_databases: bool) -> Result<()> {
         let shown = path.display();
         ensure!(
             self.mode == Mode::Replace || self.is_confirmed || !path.exists(),
@@ -154,8 +173,12 @@ impl Restore {
     }
 
     pub fn into_servers(mut self, mut servers: Servers) -> Result<()> {
+        self.write(&mut servers).map(std::mem::forget)
+    }
+
+    fn write(&mut self, servers: &mut Servers) -> Result<(State, Plan)> {
         if let Source::Archive(source) = &mut self.source {
-            source.narrow(&mut servers, self.filter.db)?;
+            source.narrow(servers, self.filter.db)?;
         }
         // A wrong address or login should not cost a whole replay.
         let layout = servers.owners().context("cannot reach the target")?;
@@ -167,7 +190,7 @@ impl Restore {
         });
         let skipped = skipped.transpose()?;
         let options = servers.options();
-        let mut target = persist(&mut servers, |pipeline| Target::ask(pipeline, &options))?;
+        let mut target = persist(servers, "target", |pipeline| Target::ask(pipeline, &options))?;
         if self.pins_database_0 {
             ensure!(target.naming.is_cluster, "--pin-database-0 needs a cluster as the target");
             target.naming.zero = Some(keyspace::Database::Pinned(0));
@@ -183,15 +206,19 @@ impl Restore {
         } else {
             Room::Unchecked
         };
-        let plan = persist(&mut servers, |pipeline| {
-            let plan = Plan::make(pipeline, &state, &target, self.mode, room)?;
+        let plan = persist(servers, "target", |pipeline| {
+            let now = match &self.source {
+                Source::Server(live) => live.reader.clock.now(),
+                _ => crate::time::now().max(state.time.unwrap_or(0)),
+            };
+            let plan = Plan::make(pipeline, &state, &target, (self.mode, now), room)?;
             let masters: Vec<_> =
                 pipeline.lanes.iter().map(|lane| lane.master.address.to_string()).collect();
             say!("Target:  {}", masters.join(", "));
             Ok(plan)
         });
         let plan = plan.context("nothing was written")?;
-        describe(&plan, &state, settings.as_ref());
+        describe(&plan, &state, settings.as_ref(), self.is_copy());
         if !self.is_confirmed {
             confirm()?;
         }
@@ -199,7 +226,7 @@ impl Restore {
         progress.set_length(plan.missing + if plan.replaces() { plan.present() } else { 0 });
         let (mut restarts, run_id) = (0, u64::from_le_bytes(crate::random_bytes()));
         let user = options.login.clone().and_then(|login| login.user).unwrap_or("default".into());
-        persist(&mut servers, |pipeline| {
+        persist(servers, "target", |pipeline| {
             restarts += usize::from(outcome.written > 0);
             ensure!(restarts <= RESTARTS_MAX, "the target has failed {RESTARTS_MAX} times");
             settings.iter().try_for_each(|it| write::directives(pipeline, it))?;
@@ -209,12 +236,16 @@ impl Restore {
                 overlaps::limit(settings, &state.rotations, &pipeline.lanes[0].master, &options);
             write::users(pipeline, &settings, user.as_bytes(), plan.replaces())
         })
-        .context("the restore is incomplete, and can be run again")?;
+        .context(match self.is_copy() {
+            true => "the copy is incomplete, and can be run again",
+            false => "the restore is incomplete, and can be run again",
+        })?;
         drop(progress);
+        let done = if self.is_copy() { "Copied" } else { "Restored" };
         if plan.replaces() {
-            say!("Restored {} keys and deleted {}.", outcome.written, outcome.deleted);
+            say!("{done} {} keys and deleted {}.", outcome.written, outcome.deleted);
         } else {
-            say!("Restored {} keys.", outcome.written);
+            say!("{done} {} keys.", outcome.written);
             if let Mode::Merge(_) = plan.mode {
                 say!(
                     "Merged {} list elements. Any others are still queued, or were merged by an earlier run.",
@@ -224,16 +255,19 @@ impl Restore {
             if restarts > 0 {
                 say!("Keys that were restored before the failover count as skipped.");
             }
-            report_skipped(&state, &plan, &outcome, skipped)?;
+            // A copy compares those keys instead.
+            if !self.is_copy() || plan.mode != Mode::Skip {
+                report_skipped(&state, &plan, &outcome, skipped)?;
+            }
         }
-        std::mem::forget(state);
-        Ok(())
+        Ok((state, plan))
     }
 }
 
-/// Runs a step on the target's masters, and again on their successors if a failover interrupts it.
+/// Runs a step on the masters of the source or the target, and again on their successors if a failover interrupts it.
 fn persist<T>(
     servers: &mut Servers,
+    side: &str,
     mut step: impl FnMut(&mut Pipeline) -> Result<T>,
 ) -> Result<T> {
     let mut failing_since = None;
@@ -246,7 +280,7 @@ fn persist<T>(
             done => return done,
         };
         if failing_since.is_none() || began.elapsed() > FAILOVER {
-            eprintln!("Waiting for the target: {error:#}");
+            eprintln!("Waiting for the {side}: {error:#}");
             failing_since = Some(Instant::now());
         }
         if failing_since.is_some_and(|since| since.elapsed() > FAILOVER) {
@@ -256,11 +290,13 @@ fn persist<T>(
     }
 }
 
-fn describe(plan: &Plan, state: &State, settings: Option<&Settings>) {
+fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bool) {
     say!("Add:     {} keys that the target lacks", plan.missing);
     if plan.replaces() {
         say!("Replace: {} keys that it has", plan.present());
-        say!("Delete:  {} keys that did not exist then, or have expired since", plan.extra);
+        let which =
+            if is_copy { "the source lacks" } else { "did not exist then, or have expired since" };
+        say!("Delete:  {} keys that {which}", plan.extra);
     } else {
         say!(
             "Skip:    {} keys that it has; they keep their present values",
@@ -296,7 +332,9 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>) {
     if !state.extras.libraries.is_empty() {
         say!("Load:    {} function libraries", state.extras.libraries.len());
     }
-    say!("The restore is not atomic, and jobs that have finished since may return.");
+    if !is_copy {
+        say!("The restore is not atomic, and jobs that have finished since may return.");
+    }
 }
 
 pub fn confirm() -> Result<()> {

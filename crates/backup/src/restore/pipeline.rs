@@ -165,6 +165,8 @@ impl Pipeline {
             let mut client =
                 link.map_err(|why| Interruption(format!("{}: {why}", master.address)))?.client;
             client.set_timeout(TIMEOUT);
+            // A payload of DUMP is as large as its value.
+            client.set_reply_limit(usize::MAX);
             let slots = master.slots.iter().cloned().flatten();
             slots.for_each(|slot| owners[usize::from(slot)] = Some(lanes.len()));
             lanes.push(Lane {

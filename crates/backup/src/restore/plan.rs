@@ -79,7 +79,7 @@ pub fn show_key(key: &[u8]) -> String {
     format!("\"{}{more}\"", key[..key.len().min(100)].escape_ascii())
 }
 
-fn address(entry: &Entry) -> usize {
+pub fn address(entry: &Entry) -> usize {
     std::ptr::from_ref(entry).addr()
 }
 
@@ -89,25 +89,35 @@ pub fn scan(
     state: &State,
     mut visit: impl FnMut(&mut Pipeline, usize, Vec<&[u8]>) -> Result<()>,
 ) -> Result<()> {
+    let is_wanted = |db| {
+        state.filter.db.is_none_or(|(_, into)| into == db || (state.target.is_cluster && db == 0))
+    };
+    walk(pipeline, state.target.spread.is_some(), is_wanted, |pipeline, db, mut keys| {
+        keys.retain(|key| state.covers(db, key));
+        visit(pipeline, db, keys)
+    })
+}
+
+/// The same for all stored names in the real databases that are wanted.
+pub fn walk(
+    pipeline: &mut Pipeline,
+    has_whole_databases: bool,
+    is_wanted: impl Fn(usize) -> bool,
+    mut visit: impl FnMut(&mut Pipeline, usize, Vec<&[u8]>) -> Result<()>,
+) -> Result<()> {
     for at in 0..pipeline.lanes.len() {
-        if state.target.spread.is_some() {
+        if has_whole_databases {
             pipeline.lanes[at].call(&topology::spread::WALK_EVERYTHING.map(str::as_bytes))?;
         }
         let keyspace = Info::parse(&text(&pipeline.lanes[at].call(&[b"INFO", b"keyspace"])?));
         let all = keyspace.0.0.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok());
-        for db in all.filter(|db| {
-            state
-                .filter
-                .db
-                .is_none_or(|(_, into)| into == *db || (state.target.is_cluster && *db == 0))
-        }) {
+        for db in all.filter(|db| is_wanted(*db)) {
             let mut cursor = b"0".to_vec();
             loop {
                 pipeline.lanes[at].select(db)?;
                 let reply = pipeline.lanes[at].call(&[b"SCAN", &cursor, b"COUNT", b"2000"])?;
                 let [next, keys] = items(&reply) else { bail!("the reply to SCAN is malformed") };
-                let keys = items(keys).iter().filter_map(Value::as_bytes);
-                visit(pipeline, db, keys.filter(|key| state.covers(db, key)).collect())?;
+                visit(pipeline, db, items(keys).iter().filter_map(Value::as_bytes).collect())?;
                 cursor = next.as_bytes().context("the reply to SCAN is malformed")?.to_vec();
                 if cursor == b"0" {
                     break;
@@ -119,15 +129,14 @@ pub fn scan(
 }
 
 impl Plan {
-    /// `room` says which limit the memory is checked against.
+    /// Keys that expire before `now` are left out. `room` says which limit the memory is checked against.
     pub fn make(
         pipeline: &mut Pipeline,
         state: &State,
         target: &Target,
-        mode: Mode,
+        (mode, now): (Mode, i64),
         room: Room,
     ) -> Result<Plan> {
-        let now = crate::time::now().max(state.time.unwrap_or(0));
         let mut plan = Plan {
             mode,
             now,

@@ -28,7 +28,7 @@ impl Filter {
     }
 
     /// A pattern that spells out the router's prefix is about stored names.
-    fn matches(&self, place: Place, key: &[u8]) -> bool {
+    pub fn matches(&self, place: Place, key: &[u8]) -> bool {
         self.slots.as_ref().is_none_or(|slots| has_slot(slots, key_hash_slot(&place.stored(key))))
             && self.pattern.as_ref().is_none_or(|pattern| match pattern.starts_with(b"{redoubt-") {
                 true => glob_match(pattern, &place.stored(key), false),
@@ -81,6 +81,8 @@ impl State {
         for (tables, own) in rebuilt.shards.into_iter().map(Dataset::into_parts) {
             shards.push(tables);
             extras.libraries.extend(own.libraries.into_iter().filter(|_| filter.is_everything()));
+            extras.has_unknown_libraries |= own.has_unknown_libraries;
+            extras.left_behind = extras.left_behind.or(own.left_behind);
             extras.pushes.extend(own.pushes);
             extras.settings = extras.settings.or(own.settings);
         }
@@ -135,6 +137,16 @@ impl State {
 
     fn in_shard(&self, shard: usize, db: usize, key: &[u8]) -> Option<&Entry> {
         self.shards[shard].get(&db)?.get(hash_bytes(key), key)
+    }
+
+    /// What a source of one shard had under a stored name.
+    pub fn stored(&self, db: usize, key: &[u8]) -> Option<&Entry> {
+        self.in_shard(0, db, key)
+    }
+
+    /// All of that, with the real databases.
+    pub fn all_stored(&self) -> impl Iterator<Item = (usize, &Entry)> {
+        self.shards[0].iter().flat_map(|(&db, it)| it.table().iter().map(move |entry| (db, entry)))
     }
 
     fn in_source(&self, source: Place, key: &[u8]) -> Option<&Entry> {

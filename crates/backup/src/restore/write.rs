@@ -188,7 +188,8 @@ fn delete_extra(
 
 /// Every master gets every library.
 fn write_libraries(pipeline: &mut Pipeline, state: &State, replaces: bool) -> Result<()> {
-    for lane in pipeline.lanes.iter_mut().filter(|_| state.filter.is_everything()) {
+    let is_wanted = state.filter.is_everything() && !state.extras.has_unknown_libraries;
+    for lane in pipeline.lanes.iter_mut().filter(|_| is_wanted) {
         if replaces {
             let has_some = !items(&lane.try_call(&[b"FUNCTION", b"LIST"])?).is_empty();
             if has_some || !state.extras.libraries.is_empty() {

@@ -1,0 +1,138 @@
+//! Reads keys from running servers with DUMP and PTTL, which any of them allows.
+
+use std::collections::HashMap;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail};
+use persistence::dump::{RestoreError, restore_payload};
+use persistence::rdb::{DecodeOptions, RdbErrorKind};
+use resp::Value;
+use topology::{Info, text};
+
+use super::pipeline::{Pipeline, check};
+use super::plan::show_key;
+
+/// About so many bytes of payloads are asked for at once, since the server holds them all in its memory.
+const ROUND_BYTES: usize = 4 << 20;
+const ROUND_KEYS_MAX: usize = 2000;
+/// Two readings of one expiry time differ by less than this, plus their round trips.
+const SLACK_MS: i64 = 1000;
+
+/// A server's clock, which this machine's own need not agree with.
+#[derive(Clone, Copy)]
+pub struct Clock {
+    base_ms: i64,
+    read_at: Instant,
+}
+
+impl Clock {
+    pub fn of(pipeline: &mut Pipeline) -> Result<Clock> {
+        let info = Info::parse(&text(&pipeline.lanes[0].call(&[b"INFO", b"server"])?));
+        // Redis tells its time since 6.2.
+        let base_ms = info.int("server_time_usec").map_or_else(crate::time::now, |us| us / 1000);
+        Ok(Clock { base_ms, read_at: Instant::now() })
+    }
+
+    pub fn now(self) -> i64 {
+        self.base_ms + self.read_at.elapsed().as_millis() as i64
+    }
+}
+
+/// What a server has under a key.
+pub enum Stored {
+    Nothing,
+    /// With its expiry time by the reader's clock.
+    Value(structures::Value, Option<i64>),
+    /// Why Redoubt cannot hold it.
+    Unsupported(String),
+}
+
+pub struct Reader {
+    pub clock: Clock,
+    pub options: DecodeOptions,
+    /// The longest round trip of PTTL so far.
+    delay_ms: i64,
+    round_keys: usize,
+}
+
+impl Reader {
+    pub fn new(clock: Clock) -> Reader {
+        Reader { clock, options: DecodeOptions::default(), delay_ms: 0, round_keys: 4 }
+    }
+
+    /// How far two of its readings of one expiry time can be apart.
+    pub fn slack_ms(&self) -> i64 {
+        SLACK_MS + self.delay_ms
+    }
+
+    /// Passes each key to `visit`, in any order.
+    pub fn fetch(
+        &mut self,
+        pipeline: &mut Pipeline,
+        db: usize,
+        mut keys: &[&[u8]],
+        visit: &mut dyn FnMut(&[u8], Stored) -> Result<()>,
+    ) -> Result<()> {
+        while let Some(round) = keys.split_off(..self.round_keys.min(keys.len()))
+            && !round.is_empty()
+        {
+            let (times, mut bytes) = (self.expiry_times(pipeline, db, round)?, 0);
+            ask(pipeline, db, "DUMP", round, &mut |key, reply| {
+                let Some(payload) = reply.as_bytes() else { return visit(key, Stored::Nothing) };
+                bytes += payload.len();
+                let stored = self.decode(payload, times.get(key).copied());
+                visit(key, stored.with_context(|| format!("cannot read {}", show_key(key)))?)
+            })?;
+            let fitting = ROUND_BYTES / (bytes / round.len()).max(1);
+            self.round_keys = fitting.clamp(1, (2 * self.round_keys).min(ROUND_KEYS_MAX));
+        }
+        Ok(())
+    }
+
+    fn expiry_times(
+        &mut self,
+        pipeline: &mut Pipeline,
+        db: usize,
+        keys: &[&[u8]],
+    ) -> Result<HashMap<Vec<u8>, i64>> {
+        let (sent, mut times) = (self.clock.now(), HashMap::new());
+        ask(pipeline, db, "PTTL", keys, &mut |key, reply| {
+            let ttl = reply.as_i64().context("the reply to PTTL is malformed")?;
+            times.extend((ttl >= 0).then(|| (key.to_vec(), sent.saturating_add(ttl))));
+            Ok(())
+        })?;
+        self.delay_ms = self.delay_ms.max(self.clock.now() - sent);
+        Ok(times)
+    }
+
+    fn decode(&self, payload: &[u8], expire_at: Option<i64>) -> Result<Stored> {
+        Ok(match restore_payload(payload, &self.options) {
+            Ok(value) => Stored::Value(value, expire_at),
+            // A hash whose fields have all expired.
+            Err(RestoreError::BadData(None)) => Stored::Nothing,
+            Err(RestoreError::BadData(Some(error))) => match error.kind() {
+                RdbErrorKind::ModuleType { name } => Stored::Unsupported(name.clone()),
+                RdbErrorKind::UnsupportedType { code } => Stored::Unsupported(
+                    persistence::rdb::type_name(*code).unwrap_or("unknown").into(),
+                ),
+                _ => bail!("{error}"),
+            },
+            Err(_) => bail!("its DUMP payload has a format that this release does not know"),
+        })
+    }
+}
+
+/// Sends one command for each key, and fails at an error reply.
+fn ask(
+    pipeline: &mut Pipeline,
+    db: usize,
+    name: &str,
+    keys: &[&[u8]],
+    take: &mut dyn FnMut(&[u8], Value) -> Result<()>,
+) -> Result<()> {
+    let mut answered = |key: &[u8], reply: Value| {
+        take(key, check(reply).with_context(|| format!("{name} {} is refused", show_key(key)))?)
+    };
+    keys.iter().try_for_each(|key| pipeline.send(db, (name, key), &[], &mut answered))?;
+    pipeline.finish(&mut answered)
+}

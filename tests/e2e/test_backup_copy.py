@@ -1,0 +1,194 @@
+"""`redoubt backup copy` from servers that allow only ordinary commands."""
+
+import contextlib
+import os
+import subprocess
+import time
+
+import pytest
+
+from backup_support import RECOVERY, address, contents
+from group_shapes import Group
+from harness import NEWER, PRODUCT, fill_with_everything, free_port, library, redoubt_binary, wait_until
+from node_support import ENVIRONMENT, PASSWORD
+from test_cluster import build, cluster_client, members
+from test_tls import certs, tls_lines  # noqa: F401
+
+pytestmark = pytest.mark.redoubt_only
+FULL = pytest.mark.full
+NEEDS_NEWER = [FULL, pytest.mark.skipif(not NEWER, reason="they come from conda-forge: install micromamba")]
+# A hosted server's user, who in addition cannot write.
+HOSTED = "user reader on >hosted ~* +@read +@connection +info +cluster|nodes +function|list -psync -sync -config"
+
+
+def command(source, target, *args):
+    url = source if isinstance(source, str) else f"redis://reader@{address(source)}"
+    return list(map(str, [redoubt_binary(), "backup", "copy", url, "--to", address(target), *args]))
+
+
+def start(source, target, *args):
+    variables = ENVIRONMENT | {"REDISCLI_SOURCE_AUTH": "hosted", "REDISCLI_AUTH": PASSWORD}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    return subprocess.Popen(command(source, target, *args), env=variables, text=True, **pipes)
+
+
+def copy(source, target, *args, status=0, meanwhile=None):
+    """`meanwhile` runs after the source has been read, while the tool asks whether to go on."""
+    with start(source, target, *args) as process:
+        output = ""
+        while meanwhile and "Add:" not in output and (line := process.stdout.readline()):
+            output += line
+        if meanwhile:
+            meanwhile()
+        output += process.communicate("y\n", 2 * RECOVERY)[0]
+    assert process.returncode == status, output
+    return output
+
+
+def fill_streams(client):
+    for at in range(300):
+        client.xadd("events", {"n": at})
+    client.xgroup_create("events", "group", 0)
+    client.xreadgroup("group", "worker", {"events": ">"}, count=7)
+    client.xadd("emptied", {"n": 1}, maxlen=0, approximate=False)
+
+
+def assert_equal(sources, targets, databases=(0,)):
+    expected, found = contents(sources, databases), contents(targets, databases)
+    assert expected.keys() == found.keys()
+    for name, (value, expire_at, *pending) in expected.items():
+        own_value, own_expire_at, *own_pending = found[name]
+        assert (own_value, own_pending) == (value, pending) and abs(own_expire_at - expire_at) < 2000, name
+
+
+@pytest.mark.parametrize(("kind", "shape"), [
+    ("redis", "one"), pytest.param("redis-8.8", "three", marks=NEEDS_NEWER),
+    pytest.param("valkey-9.1", "shards", marks=NEEDS_NEWER),
+])
+def test_every_type_is_copied_and_a_second_run_changes_nothing(world, kind, shape):
+    source, target = world.server(kind, HOSTED), Group(world, shape).start().machines[0]
+    fill_with_everything(source.client())
+    fill_streams(source.client())
+    source.cmd("SETRANGE", "larger than a reply", 20 << 20, "x")
+    source.cmd("SETRANGE", "larger than a reply", 0, os.urandom(17 << 20))
+    source.cmd("FUNCTION", "LOAD", library("lib", "f"))
+    if kind != "redis":
+        source.cmd("HEXPIRE", "hash:small", 100_000, "FIELDS", 1, "f1")
+    changes = source.info("persistence")["rdb_changes_since_last_save"]
+
+    output = copy(source, target)
+    assert "Leave:   users, settings and cached scripts" in output and "Compared:" in output
+    assert_equal([source], [target], (0, 3))
+    assert target.cmd("FCALL", "f", 0) == "lib"
+    assert kind == "redis" or target.cmd("HTTL", "hash:small", "FIELDS", 1, "f1")[0] > 99_000
+    assert "Copied 0 keys" in copy(source, target)
+    assert source.info("persistence")["rdb_changes_since_last_save"] == changes
+
+
+@FULL
+def test_a_cluster_is_copied_into_a_group(world):
+    nodes, target = members(world, *["redis"] * 3, lines=[HOSTED]), Group(world, "one").start().machines[0]
+    build(nodes, [])
+    with cluster_client(*nodes) as client:
+        fill_streams(client)
+        for at in range(200):
+            client.set(f"text{at}", at, ex=100_000 if at % 2 else None)
+            client.rpush(f"list{at}", at), client.sadd(f"set{at}", at)
+            client.hset(f"hash{at}", at, at), client.zadd(f"zset{at}", {at: at})
+    copy(nodes[1], target)
+    assert_equal(nodes, [target])
+
+
+@pytest.mark.parametrize(("change", "remark"), [
+    (("SET", "new", 1), "is new"), (("RPUSH", "jobs", "c"), "has changed"), (("DEL", "jobs"), "is gone"),
+    (("EXPIRE", "jobs", 1000), "has changed"), (("XACK", "events", "group", "1-1"), "has changed"),
+], ids=["new", "pushed", "deleted", "ttl", "acknowledged"])
+def test_a_source_that_changes_fails_the_copy_until_it_is_replaced(world, change, remark):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    source.cmd("RPUSH", "jobs", "a", "b")
+    source.cmd("XADD", "events", "1-1", "n", 1)
+    source.cmd("XGROUP", "CREATE", "events", "group", 0)
+    source.cmd("XREADGROUP", "GROUP", "group", "worker", "STREAMS", "events", ">")
+    output = copy(source, target, status=1, meanwhile=lambda: source.cmd(*change))
+    assert f'db 0 "{change[1]}" {remark}' in output and "--replace" in output
+    again = copy(source, target, status=int(remark == "has changed"))
+    assert remark == "is new" or "--replace" in again
+    copy(source, target, "--replace")
+    assert_equal([source], [target])
+
+
+def test_expiry_is_no_change_and_nor_is_a_write_outside_the_selection(world):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    source.cmd("RPUSH", "queue:jobs", "old")
+    source.cmd("SET", "queue:lock", 1, "PX", 3000)
+    source.cmd("FUNCTION", "LOAD", library("lib", "f"))
+    target.client(db=2).rpush("queue:jobs", "new")
+
+    def meanwhile():
+        source.cmd("SET", "cache:page", 1)
+        source.client(db=1).set("queue:other", 1)
+        wait_until(lambda: not source.cmd("EXISTS", "queue:lock"), "the key has expired")
+
+    selection = "--db", 0, "--into-db", 2, "--match", "queue:*"
+    assert "1 function libraries, because of" in copy(source, target, *selection, "--merge", meanwhile=meanwhile)
+    copy(source, target, *selection, "--merge")
+    assert target.client(db=2).lrange("queue:jobs", 0, -1) == ["new", "old"]
+    assert not target.client(db=2).exists("queue:lock", "queue:other", "cache:page")
+
+
+def test_a_refusal_writes_nothing(world):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT, "maxmemory 5mb")
+    source.cmd("SETRANGE", "k", 10 << 20, "x")
+    assert "has no room" in copy(source, target, status=1)
+    assert "both the source and the target" in copy(source, source, "--replace", status=1)
+    output = copy(f"redis://reader:not-this@{address(source)}", target, status=1)
+    assert "cannot reach the source" in output and "not-this" not in output
+    source.cmd("ACL", "SETUSER", "reader", "-dump")
+    assert 'DUMP "k" is refused' in copy(source, target, status=1)
+    assert target.cmd("DBSIZE") == 0
+
+
+@FULL
+def test_functions_that_cannot_be_read_are_named_and_the_target_keeps_its_own(world):
+    source, target = world.server("redis", f"{HOSTED} -function"), world.server(PRODUCT)
+    target.cmd("FUNCTION", "LOAD", library("own", "f"))
+    assert "Leave:   any functions: NOPERM" in copy(source, target, "--replace")
+    assert target.cmd("FCALL", "f", 0) == "own"
+
+
+@pytest.mark.parametrize("kind", [pytest.param("redis-8.8", marks=NEEDS_NEWER)])
+def test_a_type_that_redoubt_lacks_is_refused_or_named(world, kind):
+    source, target = world.server(kind, HOSTED), world.server(PRODUCT)
+    source.cmd("VADD", "points", "VALUES", 2, 1, 1, "a")
+    source.cmd("SET", "k", 1)
+    assert '"points" (vectorset)' in copy(source, target, status=1) and target.cmd("DBSIZE") == 0
+    assert '"points" (vectorset)' in copy(source, target, "--skip-unsupported") and target.cmd("DBSIZE") == 1
+
+
+@FULL
+def test_a_source_with_tls(world, certs):  # noqa: F811
+    port = free_port()
+    source, target = world.server("redis", HOSTED, *tls_lines(certs, port)), world.server(PRODUCT)
+    source.cmd("SET", "k", 1)
+    url = f"rediss://reader@{source.ip}:{port}"
+    own = "--from-cert-file", certs.client.cert, "--from-key-file", certs.client.key
+    assert "certificate" in copy(url, target, *own, "--from-ca-cert-file", certs.stranger.cert, status=1)
+    copy(url, target, *own, "--from-ca-cert-file", certs.ca.cert)
+    assert target.cmd("GET", "k") == "1"
+
+
+@FULL
+def test_a_killed_copy_can_be_run_again(world):
+    """With -s, it prints the time of a whole copy of E2E_COPY_KEYS keys."""
+    count = int(os.environ.get("E2E_COPY_KEYS", "50000"))
+    source, target = world.server("redis", HOSTED), Group(world, "three").start().machines[0]
+    source.cmd("DEBUG", "POPULATE", count)
+    with contextlib.closing(target.raw()) as watcher, start(source, target, "--yes") as process:
+        wait_until(lambda: watcher.command("DBSIZE") > 0, "the first keys have arrived", RECOVERY, 0.001)
+        process.kill()
+    assert target.cmd("DBSIZE") < count
+    assert "Compared:" in copy(source, target) and target.cmd("DBSIZE") == count
+    target.cmd("FLUSHALL")
+    began = time.monotonic()
+    copy(source, target)
+    print(f"{count} keys copied in {time.monotonic() - began:.1f} s")
