@@ -8,8 +8,10 @@ import socket
 import pytest
 
 from group_shapes import Group
-from harness import encode
+from harness import PRODUCT, RELEASES, encode
 from node_support import PASSWORD, SETTLE
+from router_support import Router
+from test_cluster import build, members
 from test_node_from import address, follow, source
 
 pytestmark = pytest.mark.redoubt_only
@@ -144,6 +146,16 @@ def test_a_source_without_a_password_lends_its_default_user_to_nobody(world, com
     assert b"SECRET" not in replies(machine, machine.port, "tenant", [*commands, ("GET", "guarded")])
 
 
+def assert_own_databases_only(entry):
+    for db in range(3):
+        entry.client(db=db).set(f"key{db}", 1)
+    for db in range(2):
+        app = entry.client(db=db, username="app", password="word")
+        assert (app.keys(), list(app.scan_iter()), app.dbsize()) == ([f"key{db}"], [f"key{db}"], 1)
+        assert app.flushdb() and app.keys() == []
+    assert entry.client(db=2).keys() == ["key2"]
+
+
 @pytest.mark.full
 def test_a_restricted_user_still_walks_and_flushes_its_own_databases(world):
     master = Group(world, "shards", "--spread", 0).start().members()[0]
@@ -153,8 +165,30 @@ def test_a_restricted_user_still_walks_and_flushes_its_own_databases(world):
     with contextlib.closing(master.connect(master.data_port)) as tool:
         tool.command("HELLO", 2, "AUTH", "app", "word", "SETNAME", "redoubt-stored-names")
         assert sorted(tool.command("KEYS", "*")) == [b"key0", b"{redoubt-db1}key1"] and tool.command("DBSIZE") == 2
-    for db in range(2):
-        app = master.client(db=db, username="app", password="word")
-        assert (app.keys(), list(app.scan_iter()), app.dbsize()) == ([f"key{db}"], [f"key{db}"], 1)
-        assert app.flushdb() and app.keys() == []
-    assert master.client(db=2).keys() == ["key2"]
+    assert_own_databases_only(master)
+
+
+@pytest.mark.full
+@pytest.mark.upgrade
+@pytest.mark.parametrize(("release", "has_shards"), [
+    *((it, False) for it in list(RELEASES)[1:]), ("d7ef6f0", True), ("055e45c", True),
+])
+def test_a_restricted_user_walks_and_flushes_behind_every_released_router(world, release, has_shards):
+    if not RELEASES[release]:
+        pytest.skip("needs the releases: cargo xtask test --full --only upgrade")
+
+    class Released(Router):
+        def command(self):
+            return [RELEASES[release], *super().command()[1:]]
+
+    if has_shards:
+        master = Group(world, "shards", "--spread", 0).start().members()[0]
+        seed = f"{master.ip}:{master.data_port}"
+        router = Released(world, "--cluster", seed, "--spread", 0, REDOUBT_ROUTER_PASSWORD=PASSWORD)
+        router.password = PASSWORD
+    else:
+        [master] = members(world, PRODUCT)
+        build([master], [])
+        router = Released(world, "--cluster", address(master))
+    master.cmd("ACL", "SETUSER", "app", "on", ">word", "~*", "db=0,1", "+@all", "-@admin")
+    assert_own_databases_only(router)
