@@ -2,6 +2,7 @@
 
 import shutil
 import string
+import time
 
 import pytest
 
@@ -140,10 +141,16 @@ def test_a_kill_at_any_step_leaves_the_data_to_redis_or_to_the_group(world, appe
     wait_whole([machine.start()])
     machine.stop()
 
-    # As after a kill between the two renames that follow the founding.
+    # As after a kill between the two renames that follow the founding, and a run of Redis.
     name = "appendonlydir" if appendonly == "yes" else "dump.rdb"
     (machine.data / "redoubt-import").mkdir()
     shutil.move(machine.data / name, machine.data / "redoubt-import")
+    time.sleep(0.05)
+    put(machine.data, files)
+    assert "has changed since an interrupted start" in machine.start().fails(1)
+    for path in files:
+        (machine.data / path).unlink()
+    shutil.rmtree(machine.data / "appendonlydir", ignore_errors=True)
     wait_whole([machine.start()])
     assert machine.cmd("DBSIZE") == 2000 and visible_to_redis(machine.data / "redoubt-before-node") == files
 

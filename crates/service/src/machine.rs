@@ -99,7 +99,7 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
             moving::staging::discard(&copies, &options);
         }
         if saved.roster.is_some() {
-            moving::staging::commit(&options)?;
+            moving::staging::resume(&options)?;
         } else {
             saved.source.left_behind = None;
             if options.adopts && moving::files::can_adopt(&options, stored.is_some()) {

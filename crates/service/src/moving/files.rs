@@ -126,12 +126,10 @@ pub fn can_adopt(options: &Options, has_started: bool) -> bool {
     has_data(options.dir()) || (has_started && has_data(options.dir().join(EARLIER_DIR)))
 }
 
-pub fn refusal(path: &Path, why: &str) -> String {
-    format!(
-        "Cannot use --from {}: {}.",
-        topology::printable(&path.to_string_lossy()),
-        why.trim_end_matches('.')
-    )
+pub fn refusal(path: &Path, why: &str, options: &Options) -> String {
+    let what = if options.adopts { "adopt the files in" } else { "use --from" };
+    let (path, why) = (topology::printable(&path.to_string_lossy()), why.trim_end_matches('.'));
+    format!("Cannot {what} {path}: {why}.")
 }
 
 /// Whether the source is among the files of a server that had this directory. Those are set aside once a group has the data.
@@ -163,9 +161,11 @@ pub fn examine(path: &Path, options: &Options) -> (Found, Option<String>) {
     let at = locate(path, options);
     if fs::metadata(&at).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         let why = "there is no such file. A server is named as HOST:PORT";
-        return (Found::Absent(refusal(path, why)), None);
+        return (Found::Absent(refusal(path, why, options)), None);
     }
     let read = |parts: Parts| Ok((Found::File(parts.checksum()?), parts.check(options)?));
     let found = Parts::find(path, options).and_then(read);
-    found.unwrap_or_else(|error| (Found::Refused(refusal(path, &os::sys::reason(&error))), None))
+    found.unwrap_or_else(|error| {
+        (Found::Refused(refusal(path, &os::sys::reason(&error), options)), None)
+    })
 }

@@ -99,7 +99,7 @@ impl Intake {
                         // The data node may still write its state, which the next start then removes.
                         formation.set_imported(Vec::new());
                     }
-                    files::refusal(&path, &why)
+                    files::refusal(&path, &why, &self.options)
                 })
             }
             _ if self.checks.is_none() => self.check(source, formation),

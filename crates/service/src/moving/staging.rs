@@ -119,6 +119,23 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
+/// Finishes a [`commit`] that a crash has interrupted, unless the earlier server has written to its files since the copy.
+pub fn resume(options: &Options) -> Result<(), String> {
+    let (staging, modified) =
+        (options.dir().join(STAGING_DIR), |it: &Path| fs::metadata(it).ok()?.modified());
+    let copied_at = modified(&staging).filter(|_| !entries(&staging).is_empty());
+    let files =
+        server_files(options).0.into_iter().flat_map(|it| [entries(&it), vec![it]].concat());
+    match copied_at.and_then(|at| files.into_iter().find(|it| modified(it) > Some(at))) {
+        None => commit(options),
+        Some(newer) => Err(format!(
+            "{} has changed since an interrupted start copied it. To begin with its newer data, move all that is named \
+             redoubt-* out of this directory. To go on with the copy, move the earlier server's files out instead.",
+            newer.display()
+        )),
+    }
+}
+
 /// Puts the copy in the place of the earlier server's files. It does nothing without a copy.
 pub fn commit(options: &Options) -> Result<(), String> {
     let (dir, config) = (options.dir(), &options.config);
