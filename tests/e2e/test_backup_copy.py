@@ -136,6 +136,21 @@ def test_expiry_is_no_change_and_nor_is_a_write_outside_the_selection(world):
     assert not target.client(db=2).exists("queue:lock", "queue:other", "cache:page")
 
 
+def test_a_merge_adds_each_job_once_although_the_source_changes_and_names_what_it_cannot_merge(world):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    source.cmd("LPUSH", "jobs", "a", "same", "same")
+    for server, worker in (source, "old"), (target, "new"):
+        server.cmd("SADD", "_kombu.binding.celeryev", worker)
+    output = copy(source, target, "--merge", status=1, meanwhile=lambda: source.cmd("LPUSH", "jobs", "late"))
+    assert "the same command again" in output and "--replace" not in output
+    assert target.cmd("RPOP", "jobs", 9) == ["a", "same", "same"]
+    assert "--replace" not in copy(source, target, "--merge")
+    assert target.cmd("RPOP", "jobs", 9) == ["late"]
+
+    source.cmd("ZADD", "scheduled", 1, "old"), target.cmd("ZADD", "scheduled", 2, "new")
+    assert '"scheduled" differs' in copy(source, target, "--merge", status=1) and not target.cmd("EXISTS", "jobs")
+
+
 def test_a_refusal_writes_nothing(world):
     source, target = world.server("redis", HOSTED), world.server(PRODUCT, "maxmemory 5mb")
     source.cmd("SETRANGE", "k", 10 << 20, "x")

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use anyhow::{Context, Result, bail, ensure};
-use structures::{Entry, ValueRef};
+use structures::Entry;
 
 use super::compare::Keys;
 use super::live::Live;
@@ -49,30 +49,19 @@ impl Copy {
         let Source::Server(mut live) = restore.source else { unreachable!("it was made above") };
         let unchecked = "the copy is written but not checked, and can be run again";
         let changes = live.changes(&state).context(unchecked)?;
+        let (outdated, unequal) = remedies(plan.mode);
         ensure!(
             changes.count == 0,
-            "{} keys have changed on the source during the copy, so the target is outdated. Stop all writers, and run \
-             the copy again with --replace:\n{changes}",
+            "{} keys have changed on the source during the copy, so the target is outdated. {outdated}\n{changes}",
             changes.count
         );
         let differences = persist(&mut self.target, "target", |pipeline| {
             differences(pipeline, &mut live, &state, &plan)
         });
-        match differences.context(unchecked)? {
-            Keys { count: 0, .. } => {}
-            keys if plan.replaces() => {
-                bail!(
-                    "{} keys differ on the target, where another client may write:\n{keys}",
-                    keys.count
-                )
-            }
-            keys => bail!(
-                "{} keys differ on the target. --replace makes the target equal to the source:\n{keys}",
-                keys.count
-            ),
-        }
+        let keys = differences.context(unchecked)?;
+        ensure!(keys.count == 0, "{} keys differ on the target. {unequal}\n{keys}", keys.count);
         say!("Compared: the source has not changed, and the target has its keys.");
-        if !plan.replaces() && plan.extra > 0 {
+        if plan.mode == Mode::Skip && plan.extra > 0 {
             say!(
                 "The target also has {} keys that the source lacks; --replace deletes them.",
                 plan.extra
@@ -96,10 +85,24 @@ impl Copy {
     }
 }
 
-/// With `--merge` the target is in use, so its lists and the keys that it had before may differ.
-fn must_be_equal(plan: &Plan, item: &Item<'_>) -> bool {
-    !matches!(plan.mode, Mode::Merge(_))
-        || !(plan.is_present(item.entry) || matches!(item.entry.value(), ValueRef::List(_)))
+/// What to do if the source has changed, and if the target differs. With `--merge` the target is in use, and `--replace` would
+/// delete its new data.
+fn remedies(mode: Mode) -> (&'static str, &'static str) {
+    const AGAIN: &str = "Stop all writers, and run the copy again with --replace.";
+    match mode {
+        Mode::Skip => (AGAIN, "--replace makes the target equal to the source."),
+        Mode::Replace => (AGAIN, "Another client may write there, or the target may evict keys."),
+        Mode::Merge(_) => (
+            "Stop all writers, and run the same command again. It adds only the jobs that it has not copied yet.",
+            "Only lists are merged, so the source's values of these keys stay behind. Everything else is copied.",
+        ),
+    }
+}
+
+/// With `--merge`, workers may take a list's jobs. Each Celery client also declares its routes anew.
+fn must_be_equal(state: &State, plan: &Plan, item: &Item<'_>) -> bool {
+    let is_route = item.key.windows(15).any(|it| it == b"_kombu.binding.");
+    !matches!(plan.mode, Mode::Merge(_)) || !(is_route || plan.merges(state, item).is_some())
 }
 
 fn differences(
@@ -111,7 +114,7 @@ fn differences(
     let (mut found, is_cluster) = (Keys::default(), state.target.is_cluster);
     let progress = progress("Comparing the target: {human_pos} keys");
     for db in state.databases() {
-        let mut items = state.items_in(db).filter(|item| must_be_equal(plan, item));
+        let mut items = state.items_in(db).filter(|item| must_be_equal(state, plan, item));
         while let page = Vec::from_iter(items.by_ref().take(PAGE_KEYS))
             && !page.is_empty()
         {
@@ -127,6 +130,12 @@ fn differences(
                 Ok(())
             })?;
             progress.inc(keys.len() as u64);
+        }
+    }
+    for item in state.items().filter(|item| plan.merges(state, item).is_some()) {
+        let kind = pipeline.lane_for(item.db, &item.key)?.call(&[b"TYPE", &item.key])?;
+        if !matches!(kind.as_str(), Some("list" | "none")) {
+            found.add(is_cluster, item.db, &item.key, "is no list");
         }
     }
     if plan.replaces() {

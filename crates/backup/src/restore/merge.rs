@@ -28,7 +28,7 @@ pub enum End {
     Tail,
 }
 
-fn fingerprint(bytes: &[u8]) -> u64 {
+pub fn fingerprint(bytes: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(bytes);
     hasher.finish()
@@ -46,7 +46,7 @@ fn identity(list: &List) -> u64 {
 
 /// The sorted fingerprints of the jobs that the target's list still has. If equal values occur in the old list they identify
 /// no job, and count only if all of it is there.
-fn still_queued(lane: &mut Lane, key: &[u8], list: &List) -> Result<Vec<u64>> {
+pub fn still_queued(lane: &mut Lane, key: &[u8], list: &List) -> Result<Vec<u64>> {
     let (mut present, mut page) = (Vec::new(), 1);
     loop {
         let [first, last] = [present.len(), present.len() + page - 1].map(|at| at.to_string());

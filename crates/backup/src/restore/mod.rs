@@ -6,6 +6,7 @@ mod archived;
 mod compare;
 pub(crate) mod copy;
 mod file;
+mod ledger;
 mod live;
 pub(crate) mod local;
 mod merge;
@@ -224,13 +225,14 @@ impl Restore {
         }
         let (mut outcome, progress) = (Outcome::default(), key_progress());
         progress.set_length(plan.missing + if plan.replaces() { plan.present() } else { 0 });
+        let merge = if self.is_copy() { ledger::merge } else { merge::merge };
         let (mut restarts, run_id) = (0, u64::from_le_bytes(crate::random_bytes()));
         let user = options.login.clone().and_then(|login| login.user).unwrap_or("default".into());
         persist(servers, "target", |pipeline| {
             restarts += usize::from(outcome.written > 0);
             ensure!(restarts <= RESTARTS_MAX, "the target has failed {RESTARTS_MAX} times");
             settings.iter().try_for_each(|it| write::directives(pipeline, it))?;
-            write::apply(pipeline, &state, &plan, run_id, &mut outcome, &progress)?;
+            write::apply(pipeline, &state, &plan, (run_id, merge), &mut outcome, &progress)?;
             let Some(settings) = &settings else { return Ok(()) };
             let settings =
                 overlaps::limit(settings, &state.rotations, &pipeline.lanes[0].master, &options);
@@ -256,7 +258,7 @@ impl Restore {
                 say!("Keys that were restored before the failover count as skipped.");
             }
             // A copy compares those keys instead.
-            if !self.is_copy() || plan.mode != Mode::Skip {
+            if !self.is_copy() {
                 report_skipped(&state, &plan, &outcome, skipped)?;
             }
         }
@@ -304,6 +306,7 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
         );
     }
     if plan.mode == Mode::Skip
+        && !is_copy
         && state
             .items()
             .any(|it| matches!(it.entry.value(), ValueRef::List(_)) && plan.is_present(it.entry))

@@ -5,15 +5,18 @@ use indicatif::ProgressBar;
 use persistence::dump::function_dump_payload;
 use persistence::rdb::EncodeOptions;
 use resp::Value;
-use structures::ValueRef;
+use structures::{List, ValueRef};
 use topology::{items, printable, text};
 
 use super::naming::Companion;
-use super::pipeline::Pipeline;
+use super::pipeline::{Lane, Pipeline};
 use super::plan::{Plan, check_size, payload, scan, show_key};
 use super::state::{Item, State};
-use super::{merge, staged};
+use super::{End, staged};
 use crate::settings::Settings;
+
+/// One of the two ways to merge a list.
+pub type Merge = fn(&mut Lane, &State, &Item<'_>, &List, End) -> Result<Option<u64>>;
 
 #[derive(Default)]
 pub struct Outcome {
@@ -53,7 +56,7 @@ pub fn apply(
     pipeline: &mut Pipeline,
     state: &State,
     plan: &Plan,
-    run_id: u64,
+    (run_id, merge): (u64, Merge),
     outcome: &mut Outcome,
     progress: &ProgressBar,
 ) -> Result<()> {
@@ -77,7 +80,7 @@ pub fn apply(
             let (is_present, key) = (plan.is_present(item.entry), &item.key[..]);
             if let Some((list, end)) = plan.merges(state, &item) {
                 pipeline.finish(&mut |key, reply| outcome.note(db, key, &reply))?;
-                let added = merge::merge(pipeline.lane_for(db, key)?, state, &item, list, end);
+                let added = merge(pipeline.lane_for(db, key)?, state, &item, list, end);
                 let added = added.with_context(|| format!("cannot merge {}", show_key(key)))?;
                 outcome.merged += added.unwrap_or(0);
                 if added != Some(0) {
