@@ -88,6 +88,8 @@ def test_memory_pressure_costs_a_gap_that_every_tool_reports_and_no_key(world):
     take_down(s3)
     write(first, "missed", 20)
     missed = moment()
+    # Until then the master keeps the log for the follower's connection.
+    wait_until(lambda: any("the buffer is full" in it.log() for it in group.machines), "the follower disconnects")
     write(first, "after", 20)
     repair(s3, archive)
 

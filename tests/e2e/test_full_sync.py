@@ -78,7 +78,8 @@ def test_a_replica_that_does_not_read_its_file_holds_up_nobody(world, shared):
     master.cmd("DEBUG", "POPULATE", 500, "key", 100_000)
     replica = world.server(PRODUCT)
     slow = master.raw()
-    slow.send(encode("SYNC"))
+    # A tool's SYNC gets a file without the kept replies, which no replica could share.
+    slow.send(encode("PSYNC", "?", -1) if shared else encode("SYNC"))
     wait_until(lambda: persistence(master)["current_save_keys_processed"] != "0", "its file is begun")
     if shared:
         replica.cmd("REPLICAOF", "127.0.0.1", master.port)

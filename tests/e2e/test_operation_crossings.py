@@ -57,6 +57,7 @@ def test_a_master_of_0_3_0_ends_every_overlap(world, shape):
     for machine in group.machines[:2]:
         machine.kind = "d7ef6f0"
     group.start().run("switchover", "--to", group.machines[0].address)
+    group.settle()
     check_overlaps(group)
 
 

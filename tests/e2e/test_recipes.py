@@ -229,6 +229,8 @@ def test_the_machines_serve_while_the_backups_share_is_away(world):
         # The machines share one tree of cgroups.
         own = f"{unit}Slice=share{machine.pid}.slice\n"
         machine.run("cat > /etc/systemd/system/mnt-backups.mount; systemctl start mnt-backups.mount", own)
+        drop_ins = "/etc/systemd/system/redoubt-node.service.d"
+        machine.run(f"mkdir -p {drop_ins}; cat > {drop_ins}/slice.conf", f"[Service]\nSlice=node{machine.pid}.slice\n")
         machine.run(recipe.body)
         group.wait_whole()
     wait_backed_up(group.shell, "redoubt backup list /mnt/backups/orders")
