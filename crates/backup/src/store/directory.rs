@@ -66,10 +66,31 @@ impl Directory {
         Ok(())
     }
 
+    /// Follows every attempt to write `name`; `is_made` says that the attempt created it. A share can be unmounted after the check
+    /// that precedes a write. What the write then left on the disk below is removed, because an index there would pass for the archive.
+    pub fn end_write(&self, name: &str, is_made: bool) -> Result<()> {
+        let attached = self.check_attached();
+        if attached.is_ok() {
+            self.restrict(name);
+            return attached;
+        }
+        let path = self.root.join(name);
+        let mut indexes = fs::read_dir(self.root.join("index")).into_iter().flatten().flatten();
+        // A share that was mounted again has an index of its own, and keeps the object.
+        if !indexes.any(|index| !is_made || index.path() != path) {
+            if is_made {
+                _ = fs::remove_file(&path);
+            }
+            _ = fs::remove_dir(self.root.join(name.split('/').next().unwrap_or(name)));
+        }
+        attached
+    }
+
     pub fn make_private(&self, directory: &str) -> Result<()> {
         self.check_attached()?;
         let path = self.root.join(directory);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+        self.end_write(directory, false)?;
         if !self.is_private(directory) {
             fs::set_permissions(&path, Permissions::from_mode(0o700))?;
             for file in fs::read_dir(path)?.flatten() {
@@ -84,7 +105,7 @@ impl Directory {
     }
 
     /// Gives a file the mode that keeps copies of it private too. Its directory protects it if that fails.
-    pub(super) fn restrict(&self, name: &str) {
+    fn restrict(&self, name: &str) {
         if name.split_once('/').is_some_and(|(directory, _)| self.is_private(directory)) {
             _ = fs::set_permissions(
                 self.root.join(name),
@@ -103,5 +124,40 @@ impl Directory {
                 _ = fs::remove_file(file.path());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Attaches to an archive, puts a directory with `files` in its place, and ends a write of `name`.
+    fn left_after(files: &[&str], name: &str, is_made: bool) -> Vec<bool> {
+        let base = tempfile::tempdir().unwrap();
+        let root = base.path().join("archive");
+        fs::create_dir(&root).unwrap();
+        let directory = Directory::new(&root);
+        directory.attach(directory.inode().unwrap());
+        fs::rename(&root, base.path().join("share")).unwrap();
+        let paths: Vec<PathBuf> = files.iter().map(|file| root.join(file)).collect();
+        for path in &paths {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+        let error = directory.end_write(name, is_made).unwrap_err();
+        assert!(error.to_string().contains("was unmounted"), "{error}");
+        paths.iter().map(|path| path.exists() || path.parent().unwrap().exists()).collect()
+    }
+
+    #[test]
+    fn a_write_that_an_unmount_overtook_leaves_nothing_in_the_mount_point() {
+        assert_eq!(left_after(&["index/2"], "index/2", true), [false]);
+        assert_eq!(left_after(&["log/7"], "log/7", true), [false]);
+    }
+
+    #[test]
+    fn a_share_that_was_mounted_again_loses_nothing() {
+        assert_eq!(left_after(&["index/1", "log/7"], "log/7", true), [true, true]);
+        assert_eq!(left_after(&["index/2"], "index/2", false), [true]);
     }
 }

@@ -1,5 +1,6 @@
 //! The [`Store`] for a directory or an S3 bucket.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::os::unix::fs::DirBuilderExt;
 use std::sync::{Arc, OnceLock};
@@ -101,8 +102,9 @@ impl Objects {
         self.runtime.block_on(work).map_err(flatten)
     }
 
-    pub fn restrict(&self, name: &str) {
-        self.directory.iter().for_each(|it| it.restrict(name));
+    /// Must follow every attempt to write an object; see [`Directory::end_write`].
+    pub fn end_write(&self, name: &str, is_made: bool) -> Result<()> {
+        self.directory.iter().try_for_each(|it| it.end_write(name, is_made))
     }
 }
 
@@ -179,7 +181,7 @@ impl Store for Objects {
         {
             created = create(&(Arc::new(s3(bucket, false)?.build().map_err(flatten)?) as _));
         }
-        self.restrict(name);
+        self.end_write(name, matches!(created, Ok(true)))?;
         created.map_err(|error| match missing_feature(&error.to_string()) {
     Some(feature) => refusal(format!("{} does not support {feature}, which keep two followers from damaging the archive: {error}", self.location)),
     None => error,
@@ -188,12 +190,22 @@ impl Store for Objects {
 
     fn put_all(&self, objects: &mut VecDeque<(String, Bytes)>) -> Result<()> {
         self.check_attached()?;
-        let puts = objects.clone().into_iter().map(|(name, bytes)| async move {
-            self.uploads().put(&self.path(&name), bytes.into()).await.map(|_| self.restrict(&name))
+        let has_failed = Cell::new(false);
+        let wanted = objects.clone().into_iter().take_while(|_| !has_failed.get());
+        let puts = wanted.map(|(name, bytes)| async move {
+            let put = self.uploads().put(&self.path(&name), bytes.into()).await;
+            self.end_write(&name, put.is_ok())?;
+            put.map(drop).map_err(flatten)
         });
-        self.run(async {
+        self.runtime.block_on(async {
             let mut done = stream::iter(puts).buffered(PARALLEL);
-            while done.try_next().await?.is_some() {
+            while let Some(put) = done.next().await {
+                if put.is_err() {
+                    has_failed.set(true);
+                    // A file write cannot be cancelled, so those under way must reach `end_write`.
+                    while self.directory.is_some() && done.next().await.is_some() {}
+                    return put;
+                }
                 objects.pop_front();
             }
             Ok(())

@@ -143,19 +143,11 @@ impl Parts {
         Ok(())
     }
 
-    fn wait_for_part(&mut self) -> Result<()> {
-        self.sending.take().map_or(Ok(()), |task| self.store.run(async { task.await? }))
-    }
-}
-
-impl Upload for Parts {
-    fn finish(mut self: Box<Self>) -> Result<u64> {
-        self.store.check_attached()?;
+    fn send_rest(&mut self) -> Result<()> {
         if self.multipart.is_none() {
             let whole = std::mem::take(&mut self.part);
             self.store.run(self.store.uploads().put(&self.store.path(&self.name), whole.into()))?;
-            self.store.restrict(&self.name);
-            return Ok(self.bytes);
+            return Ok(());
         }
         if !self.part.is_empty() {
             self.send_part()?;
@@ -165,8 +157,20 @@ impl Upload for Parts {
             self.store.run(multipart.complete())?;
         }
         self.multipart = None;
-        self.store.restrict(&self.name);
-        Ok(self.bytes)
+        Ok(())
+    }
+
+    fn wait_for_part(&mut self) -> Result<()> {
+        self.sending.take().map_or(Ok(()), |task| self.store.run(async { task.await? }))
+    }
+}
+
+impl Upload for Parts {
+    fn finish(mut self: Box<Self>) -> Result<u64> {
+        self.store.check_attached()?;
+        let sent = self.send_rest();
+        self.store.end_write(&self.name, sent.is_ok())?;
+        sent.map(|()| self.bytes)
     }
 }
 
@@ -194,6 +198,7 @@ impl Drop for Parts {
             self.sending.iter().for_each(JoinHandle::abort);
             // If the store is down, the parts stay until a lifecycle rule or a sweep removes them.
             _ = self.store.run(multipart.abort());
+            _ = self.store.end_write(&self.name, false);
         }
     }
 }
