@@ -171,13 +171,12 @@ impl Servers {
         let trusted = found.iter().filter(|one| one.member.trust == Trust::Full);
         self.members = trusted.map(|one| one.member.clone()).collect();
         let info = masters.first().filter(|_| !is_cluster).map(|master| &master.report.info);
-        let group =
-            info.map(|info| info.get("redoubt_group_id").to_owned()).filter(|id| !id.is_empty());
+        let id = |field| info.map(|info| info.get(field).to_owned()).filter(|id| !id.is_empty());
+        let founder_field = FOUNDER_FIELD.replace('-', "_");
+        let (group, founder) = (id("redoubt_group_id"), id(&founder_field));
         // The group ID comes with the first replica, perhaps while no follower runs. The node ID outlasts restarts until
         // then, and the founder's ID also outlasts every change of master.
-        for field in ["redoubt_node_id", &FOUNDER_FIELD.replace('-', "_")] {
-            names.extend(info.map(|info| info.get(field).to_owned()).filter(|id| !id.is_empty()));
-        }
+        names.extend(id("redoubt_node_id").into_iter().chain(founder.clone()));
         let gives_ids =
             |report: &Report| report.views.iter().any(|view| view.master.has("node-id"));
         let is_watched = reports(found).any(|(_, report)| gives_ids(report));
@@ -188,6 +187,6 @@ impl Servers {
                         && info.has("redoubt_node_id")
                         && info.replicas().next().is_some())
             });
-        Ok(Layout { masters, identity: Identity { is_cluster, names, group }, awaits_id })
+        Ok(Layout { masters, identity: Identity { is_cluster, names, group, founder }, awaits_id })
     }
 }

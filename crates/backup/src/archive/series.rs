@@ -20,10 +20,20 @@ pub struct Identity {
     pub names: BTreeSet<String>,
     /// The group ID. Release 0.2.0 has it only among the names.
     pub group: Option<String>,
+    /// The ID of the machine that founded a group of `redoubt node`. Earlier releases have it only among the names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founder: Option<String>,
 }
 
 impl Identity {
     pub fn is_same(&self, other: &Identity) -> bool {
+        // A group ID can be replaced if the master changes before the replicas have heard it. The founder stays.
+        let names_founder_of = |one: &Identity, two: &Identity| {
+            two.founder.as_ref().is_some_and(|id| one.names.contains(id))
+        };
+        if names_founder_of(self, other) || names_founder_of(other, self) {
+            return true;
+        }
         // Replication IDs also pass to a group that was seeded with a copy of the files.
         if let (Some(own), Some(its)) = (&self.group, &other.group) {
             return own == its;

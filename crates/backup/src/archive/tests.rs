@@ -247,9 +247,9 @@ fn a_wrong_clock_deletes_nothing() {
 #[test]
 fn each_group_keeps_its_series() {
     let group = |id: &str| Identity {
-        is_cluster: false,
         names: ["copied replid".into()].into(),
         group: Some(id.into()),
+        ..Identity::default()
     };
     let mut index = Index { source: group("old"), ..index(vec![chain(0, 100, 200)]) };
     index.switch_series(&group("never wrote"));
@@ -262,6 +262,20 @@ fn each_group_keeps_its_series() {
     let all = Index::parse(&serde_json::to_vec(&index).unwrap()).unwrap().each_series();
     let ends: Vec<_> = all.iter().map(|one| (one.number(), one.newest())).collect();
     assert_eq!(ends, [(1, Some(200)), (2, Some(9999))]);
+}
+
+#[test]
+fn a_founder_outweighs_a_replaced_group_id() {
+    let machines = |group: &str, founder: &str| Identity {
+        is_cluster: false,
+        names: ["copied replid".into(), founder.into()].into(),
+        group: Some(group.into()),
+        founder: Some(founder.into()),
+    };
+    let (present, recorded_earlier) =
+        (machines("second", "a"), Identity { founder: None, ..machines("first", "a") });
+    assert!(present.is_same(&recorded_earlier) && recorded_earlier.is_same(&present));
+    assert!(!present.is_same(&machines("first", "b")));
 }
 
 const HOUR: i64 = 3_600_000;
