@@ -161,6 +161,7 @@ impl Log {
             inner.ids = ReplIds::new(replid);
             inner.active = true;
             inner.reset(offset);
+            self.marks.note(inner, super::Mark::Archived(offset));
             inner.selected_db = Some(stream_db);
         });
     }

@@ -73,7 +73,8 @@ impl Age {
 pub(super) struct Reports {
     /// See [`Log::expect_backup`].
     pub is_expected: bool,
-    /// The archive has the stream up to here.
+    /// The archive may lack what follows this offset: the last report, or the start of this node's copy of the stream if that
+    /// is later. A report trails its commit, so an earlier offset does not prove that the copy is of no use to the archive.
     pub archived: Option<u64>,
     /// That report is not in the stream, and so not in the AOF. It precedes the next write.
     is_untold: bool,
@@ -173,6 +174,7 @@ impl Marks {
                 return is_news;
             }
             Mark::Archived(offset) => {
+                let offset = offset.max(inner.backup.archived.unwrap_or(0));
                 inner.backup.archived = inner.backup.is_expected.then_some(offset);
             }
             Mark::BackupOff => {
@@ -363,6 +365,26 @@ mod tests {
         assert_eq!(write(5), (5, Some(5)));
         archive();
         assert_eq!([0, 8, 3].map(write), [(1, Some(0)), (8, Some(8)), (1, None)]);
+    }
+
+    #[test]
+    fn a_new_replica_keeps_its_log_although_the_last_report_precedes_its_sync() {
+        const MIB: u64 = 1 << 20;
+        for report in [None, Some(100)] {
+            let log = log();
+            log.follow();
+            log.expect_backup();
+            log.adopt(ReplId::generate(&mut Prng::new(2)), 5000, 0);
+            log.set_backlog_extension(8 * MIB, false);
+            if let Some(offset) = report {
+                log.append_applied(&mut ping(Mark::Archived(offset)), 0, 0, &[]);
+            }
+            for _ in 0..5 {
+                log.append_applied(&mut vec![b'\n'; MIB as usize], 0, 0, &[]);
+            }
+            log.trim();
+            assert_eq!(log.stats().first_byte_offset, 5001, "{report:?}");
+        }
     }
 
     #[test]

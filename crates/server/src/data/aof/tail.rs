@@ -66,7 +66,7 @@ pub struct Tail {
     /// How many more may be kept for the archive, and the bytes until that is reviewed.
     extension: usize,
     until_review: usize,
-    /// The last offset that a follower has reported, or else the start of the run.
+    /// The last offset that a follower has reported, or the start of the run if that is later.
     archived: u64,
     public_from: u64,
     /// The changes of ID since the last line about the history, each with the open bytes before it.
@@ -147,7 +147,7 @@ impl Tail {
         }
         if let Some(command) = stream_command(line) {
             if let Some(Mark::Archived(offset)) = Mark::of_command(&command) {
-                self.archived = offset;
+                self.archived = self.archived.max(offset);
             }
             return self.push(&command);
         }
