@@ -131,6 +131,13 @@ impl World {
         let has_synced = |host: HostId| {
             lines().any(|it| it.host == Some(host) && it.text.starts_with("Full resync from"))
         };
+        // A rewritten AOF begins with no more of the log than the backlog's size.
+        let has_cut_log = |host: HostId| {
+            let mut later = lines().filter(|it| it.host == Some(host));
+            self.backup_state().has_small_backlog
+                && later.any(|it| it.text.starts_with("Background AOF rewrite finished"))
+                && later.any(|it| it.text.starts_with("The AOF ends at"))
+        };
         let at = |time| seen.members.partition_point(|it| it.0 <= time).saturating_sub(1);
         let (before, after) = (&seen.members[at(from)].1, &seen.members[at(to + 500)].1);
         let last = &seen.members[at(to + RELEASE_MS)].1;
@@ -139,11 +146,14 @@ impl World {
         };
         let has_holder = |shard: &Option<ShardId>| {
             let stays = |host: &HostId| before[host] == *shard && after.get(host) == Some(shard);
-            lasts(shard) && before.keys().any(|host| stays(host) && !has_synced(*host))
+            lasts(shard)
+                && before
+                    .keys()
+                    .any(|host| stays(host) && !has_synced(*host) && !has_cut_log(*host))
         };
         let mut shards = seen.members[at(from)..=at(to + 500)].iter().flat_map(|it| it.1.values());
         let lost = shards.find(|shard| !has_holder(shard))?;
-        Some(if lasts(lost) { "full syncs" } else { "a shard began or ended" })
+        Some(if lasts(lost) { "full syncs or rewrites" } else { "a shard began or ended" })
     }
 
     /// Repairs the store, and waits until the archive has reached the present.

@@ -23,6 +23,8 @@ pub struct Backup {
     options: FollowOptions,
     /// The store has a fault now and then.
     is_unreliable: bool,
+    /// The backlog is smaller than what the clients write during a store's fault.
+    has_small_backlog: bool,
     seen: check::Seen,
 }
 
@@ -83,7 +85,8 @@ impl World {
         let backlog = pick(prng, &["16kb", "1mb"]);
         let arguments = format!(" --backup-to {} --repl-backlog-size {backlog}", options.location);
         let (is_unreliable, seen) = (prng.chance(70), check::Seen::default());
-        self.archive = Some(Backup { bucket, options, is_unreliable, seen });
+        let has_small_backlog = backlog == "16kb";
+        self.archive = Some(Backup { bucket, options, is_unreliable, has_small_backlog, seen });
         self.every(200, World::observe_backup);
         self.every(4000, |world| {
             if world.archive.as_ref().is_some_and(|it| it.is_unreliable) && world.prng.chance(60) {
