@@ -8,6 +8,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtdown
 
       - alert: RedoubtNotReady
         expr: redoubt_ready == 0
@@ -15,6 +16,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is not ready. Its /readyz gives the reason."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtnotready
 
       - alert: RedoubtWritesHeld
         expr: redoubt_writes_held == 1
@@ -22,6 +24,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} holds or refuses writes: {{ $labels.reason }}."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtwritesheld
 
       - alert: RedoubtNoMaster
         expr: sum by (shard) (redoubt_master{shard!=""}) == 0
@@ -29,6 +32,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Group or shard {{ $labels.shard }} has no master."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtnomaster
 
       - alert: RedoubtSplitBrain
         expr: sum by (shard) (redoubt_master{shard!=""}) > 1
@@ -36,6 +40,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Group or shard {{ $labels.shard }} has several masters."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtsplitbrain
 
       - alert: RedoubtReplicaLinkDown
         expr: redis_master_link_up == 0
@@ -43,6 +48,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has no link to its master."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtreplicalinkdown
 
       - alert: RedoubtReplicaLagging
         expr: redis_connected_slave_lag_seconds{slave_state="online"} > 10 or redoubt_replica_lag_bytes{slave_state="online"} > 256 * 2^20
@@ -50,6 +56,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Replica {{ $labels.slave_ip }}:{{ $labels.slave_port }} is far behind."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtreplicalagging
 
       - alert: RedoubtNoQuorum
         # Shards have no sentinels. Their data nodes report a missing majority once they need it.
@@ -62,6 +69,7 @@ groups:
           summary: >-
             {{ $labels.instance }} could not authorize a failover of {{ or $labels.master_name $labels.shard }}.
             {{ or $labels.remedy "Run SENTINEL CKQUORUM." }}
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtnoquorum
 
       - alert: RedoubtFailover
         # Sentinels count a group's failovers. In a shard, each data node counts its own promotions.
@@ -76,6 +84,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "{{ or $labels.master_name $labels.shard }} has a new master."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtfailover
 
       - alert: RedoubtFlapping
         # The subquery keeps the promotions of a member that is down now.
@@ -88,6 +97,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ or $labels.master_name $labels.shard }} changed its master more than three times in 30 minutes."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtflapping
 
       - alert: RedoubtSyncBlocked
         # A replica is also "blocked" while it catches up, so it speaks only for a shard without a master.
@@ -106,6 +116,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: 'Sync mode is blocked ({{ or $labels.reason "no master" }}). {{ or $labels.remedy "Run redoubt group status." }}'
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtsyncblocked
 
       - alert: RedoubtSingleCopy
         expr: redoubt_sync_state{state="degraded"} == 1 unless on (instance) redoubt_group_machines == 1
@@ -113,6 +124,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has the only in-sync copy."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtsinglecopy
 
       - alert: RedoubtPossibleDataLoss
         # The history is the shard's, because members change addresses. The inner range bridges a restart in which only an
@@ -123,6 +135,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Group or shard {{ $labels.shard }} resumed from a copy that may lack acknowledged writes."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtpossibledataloss
 
       - alert: RedoubtSlowCommits
         expr: rate(redoubt_sync_commit_seconds_sum[5m]) / rate(redoubt_sync_commit_seconds_count[5m]) > 0.05
@@ -130,6 +143,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Commits on {{ $labels.instance }} take over 50 ms."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtslowcommits
 
       - alert: RedoubtClusterDown
         expr: redis_cluster_state == 0
@@ -137,6 +151,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} reports the cluster as down."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtclusterdown
 
       - alert: RedoubtPersistenceFailing
         expr: redis_rdb_last_bgsave_status == 0 or redis_aof_last_write_status == 0 or redis_aof_last_bgrewrite_status == 0
@@ -144,6 +159,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot write its RDB or AOF."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtpersistencefailing
 
       - alert: RedoubtBackupStale
         expr: (redoubt_backup_age_seconds > 60 or redoubt_backup_age_seconds < 0) and on (instance) redoubt_master == 1
@@ -151,12 +167,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The backup of {{ $labels.instance }} has no recent restorable point. The follower's log says why."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtbackupstale
 
       - alert: RedoubtBackupGap
         expr: (redoubt_backup_last_gap_age_seconds >= 0) < 3600 and on (instance) redoubt_master == 1
         labels: { severity: warning }
         annotations:
           summary: "The backup of {{ $labels.instance }} has a new gap, whose moments cannot be restored."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtbackupgap
 
       - alert: RedoubtUsersDiffer
         expr: max by (shard) (redoubt_users_digest{shard!=""}) != min by (shard) (redoubt_users_digest)
@@ -164,6 +182,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The nodes of {{ $labels.shard }} have different ACL users. redoubt doctor names them."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtusersdiffer
 
       - alert: RedoubtSettingsDiffer
         expr: max by (shard) (redoubt_settings_digest{shard!=""}) != min by (shard) (redoubt_settings_digest)
@@ -171,6 +190,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "The nodes of {{ $labels.shard }} have different settings. redoubt doctor names them."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtsettingsdiffer
 
       - alert: RedoubtChangesUnsaved
         expr: redoubt_users_unsaved + redoubt_settings_unsaved > 0
@@ -178,12 +198,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A restart of {{ $labels.instance }} would undo changes to its users or settings."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtchangesunsaved
 
       - alert: RedoubtCopiesDiffer
         expr: redoubt_group_differing_copies > 0
         labels: { severity: critical }
         annotations:
           summary: "The copies in the group of {{ $labels.instance }} differed. Run redoubt group verify."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtcopiesdiffer
 
       - alert: RedoubtGroupNotOk
         expr: redoubt_group_ok == 0
@@ -191,6 +213,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The group of {{ $labels.instance }} may not survive a failure. redoubt group status says why."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtgroupnotok
 
       - alert: RedoubtGroupWarning
         # A group of one machine is that small on purpose. A machine that is down still counts.
@@ -203,6 +226,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The group has the warning {{ $labels.code }}. redoubt group status names the remedy."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtgroupwarning
 
       - alert: RedoubtMemoryNearLimit
         expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9 and on (instance) redis_instance_info{maxmemory_policy="noeviction"}
@@ -210,6 +234,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses over 90% of maxmemory and evicts nothing."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtmemorynearlimit
+
+      - alert: RedoubtQueueNotDraining
+        # The queue has not been shorter than it was five minutes earlier. Without `instance`, the history outlives a failover.
+        expr: >
+          max by (job, namespace, shard, library, db, id, queue, group) (min_over_time(redoubt_queue_waiting_jobs[2m]))
+          >= (max by (job, namespace, shard, library, db, id, queue, group) (max_over_time(redoubt_queue_waiting_jobs[2m] offset 5m)) > 0)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.library }} queue {{ $labels.queue }} in {{ $labels.db }} has {{ $value }} waiting jobs, and is not draining."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtqueuenotdraining
 
       - alert: RedoubtClientsNearLimit
         expr: redis_connected_clients / redis_config_maxclients > 0.9
@@ -217,6 +253,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses over 90% of maxclients."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtclientsnearlimit
 
       - alert: RedoubtRouterWithoutMaster
         expr: redoubt_router_master_up == 0
@@ -224,3 +261,4 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Router {{ $labels.instance }} has no master."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtrouterwithoutmaster

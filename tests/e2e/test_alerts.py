@@ -169,6 +169,13 @@ def many_clients(group, monitor, past):
         monitor.expect(past, "ClientsNearLimit")
 
 
+def stuck_queue(group, monitor, past):
+    member = group.members()[-1]
+    assert [member.cmd("SADD", "queues", "mail"), member.cmd("LPUSH", "queue:mail", "{}")] == [1, 1]
+    monitor.expect(past, "QueueNotDraining")
+    assert member.cmd("RPOP", "queue:mail") == "{}"
+
+
 def little_memory(group, monitor, past):
     """Runs last, because the large write starts AOF rewrites that would disturb other faults."""
     master = group.members()[0]
@@ -297,7 +304,9 @@ def lost_majority(group, monitor, past):
     group.run("confirm-loss")
 
 
-COMMON = [edited_values, too_few_copies, many_clients, unsaved_setting, unwritable_rdb, unwritable_archive]
+COMMON = [
+    edited_values, too_few_copies, many_clients, stuck_queue, unsaved_setting, unwritable_rdb, unwritable_archive,
+]
 OF_REPLICAS = [changes_of_master, stalled_replica, different_flag, damaged_copy, lost_majority]
 
 

@@ -1,6 +1,7 @@
 """The console's Data and Settings pages."""
 
 import json
+import re
 
 import celery
 import pytest
@@ -123,3 +124,37 @@ def test_the_pages_show_queues_and_keep_names_as_text(world, page):
     expect(page.get_by_role("row", name="maxmemory differs")).to_contain_text(f"1073741824 on {address(replica)}")
     assert page.locator("main img").count() == 0 and "#" not in page.inner_text('[data-key="Users"]')
     check_layout(page, "settings")
+
+
+def test_a_prefix_opens_and_hot_keys_are_measured(world, page):
+    master, replica = world.pair()
+    client = master.client()
+    client.config_set("maxmemory", "100mb")
+    for number in range(50):
+        client.mset({f"user:{number}:cart": "x" * 20_000, f"user:{number}:name": "x", f"user:{MARKUP}:{number}": "x"})
+    fill(client, "page:", 100, 10)
+    console = Console(world, address(master))
+    page.goto(f"{console.url}#data")
+    page.get_by_role("button", name="user:", exact=True).click()
+    patterns = page.locator('[data-key="Memory by pattern"]')
+    expect(patterns.get_by_role("row").nth(1)).to_contain_text("user:*:cart")
+    expect(patterns.get_by_role("row", name="user:*:name")).to_contain_text("50 keys")
+    expect(page.locator("main")).not_to_contain_text("page:")
+    assert page.locator("main img").count() == 0
+    check_layout(page, "prefix")
+    page.get_by_role("button", name="All keys").click()
+    expect(page.locator('[data-key="Memory by prefix"]')).to_contain_text("page:")
+
+    page.get_by_role("link", name="Hot keys").click()
+    page.get_by_role("button", name="Measure for 10 seconds").click()
+    expect(page.locator("main header").first).to_contain_text("Measuring")
+    client.set(MARKUP, "x" * 100_000)
+    client.get("user:1:cart")
+    rows = page.locator('[data-key="By traffic"]').get_by_role("row")
+    expect(rows.nth(1)).to_contain_text(MARKUP)
+    expect(rows.nth(2)).to_contain_text("user:1:cart")
+    assert page.locator("main img").count() == 0 and replica.cmd("HOTKEYS", "GET") is None
+    check_layout(page, "hotkeys")
+
+    page.get_by_role("link", name="Overview").click()
+    expect(page.locator("figure.chart", has_text="Memory")).to_contain_text(re.compile(r"of 100(\.0)? Mi?B \(\d+%\)"))

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 import redis
+import yaml
 
 from harness import PATIENCE, PRODUCT, free_port, wait_until
 from machine import tool
@@ -50,6 +51,7 @@ FAULTS = {
         "redis_memory_max_bytes": (0, 100),
         'redis_instance_info{maxmemory_policy="noeviction"}': (1, 1),
     },
+    "QueueNotDraining": {"redoubt_queue_waiting_jobs": (0, 3)},
     "ClientsNearLimit": {"redis_connected_clients": (50, 95), "redis_config_maxclients": (100, 100)},
     "RouterWithoutMaster": {"redoubt_router_master_up": (1, 0)},
 }
@@ -69,14 +71,14 @@ def dashboard_queries():
 
 
 class Prometheus:
-    def __init__(self, world, nodes):
+    def __init__(self, world, nodes, rules=RULES, login=("default", "secret")):
         job = {
             "job_name": "redoubt",
-            "basic_auth": {"username": "default", "password": "secret"},
+            "basic_auth": {"username": login[0], "password": login[1]},
             "static_configs": [{"targets": [f"127.0.0.1:{node.http}" for node in nodes]}],
         }
         intervals = {"scrape_interval": "1s", "evaluation_interval": "1s"}
-        config = {"global": intervals, "rule_files": [str(RULES)], "scrape_configs": [job]}
+        config = {"global": intervals, "rule_files": [str(rules)], "scrape_configs": [job]}
         (world.dir / "prometheus.yml").write_text(json.dumps(config))
         self.port = free_port()
         flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--log.level=warn"]
@@ -87,13 +89,13 @@ class Prometheus:
         wait_until(lambda: request(self.port, "/-/ready").status == 200, "Prometheus is ready")
         self.wait(f"sum(up) == {len(nodes)}")
 
-    def wait(self, expression):
+    def wait(self, expression, seconds=2 * PATIENCE):
         """Waits until the query has a result, and returns its labels."""
         def result():
             response = request(self.port, "/api/v1/query?" + urllib.parse.urlencode({"query": expression}))
             assert response.status == 200, response.text
             return [series["metric"] for series in json.loads(response.text)["data"]["result"]]
-        return wait_until(result, f"{expression} has a result", 2 * PATIENCE, 0.2)
+        return wait_until(result, f"{expression} has a result", seconds, 0.2)
 
     def wait_for_shipped_queries(self, sync):
         """The dashboard's panels have data and the rules' metrics exist: those of sync mode, or the others."""
@@ -151,6 +153,38 @@ def test_the_loss_alert_follows_members_to_new_addresses(tmp_path, members, fire
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.parametrize("masters, fires", [
+    ({"a": "0x10 5+5x20"}, True),
+    ({"a": "0x10 7x12 stale", "b": "_x24 7x7"}, True),
+    ({"a": "0x10 9000-10x20"}, False),
+    ({"a": "0x10" + " 40 60" * 11}, False),
+    ({"a": "0x10 7x17 6 5"}, False),
+], ids=["grows", "failover", "shrinks", "steady", "resumes"])
+def test_the_queue_alert_follows_the_trend_across_masters(tmp_path, masters, fires):
+    test = {
+        "interval": "1m",
+        "input_series": [
+            {"series": f'redoubt_queue_waiting_jobs{{instance="{name}",shard="s",id="1"}}', "values": values}
+            for name, values in masters.items()
+        ],
+        "promql_expr_test": [{
+            "expr": 'count(ALERTS{alertname="RedoubtQueueNotDraining",alertstate="firing"})',
+            "eval_time": f"{minute}m",
+            "exp_samples": [{"labels": "{}", "value": 1}] if fires else [],
+        } for minute in (range(22, 31) if fires else [29, 30])],
+    }
+    (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    done = promtool("test", "rules", tmp_path / "tests.yml")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_each_alert_links_to_its_entry_in_the_runbook():
+    entries = re.findall(r"^## (\w+)$", (MONITORING.parent / "docs/guide/runbook.md").read_text(), re.MULTILINE)
+    for rule in yaml.safe_load(RULES.read_text())["groups"][0]["rules"]:
+        assert rule["alert"] in entries
+        assert rule["annotations"]["runbook_url"].endswith(f"/docs/guide/runbook.md#{rule['alert'].lower()}")
+
+
 def check_format(node):
     done = promtool("check", "metrics", text=request(node.http, "/metrics").text)
     # Status 3 reports style only. Some of redis_exporter's names break the conventions; ours must not.
@@ -161,6 +195,7 @@ def check_format(node):
 def test_promtool_accepts_the_metrics(world):
     group = with_http(world).group([PRODUCT] * 2, [PRODUCT] * 2, down_after=30_000)
     work(group.data[0])
+    group.data[0].raw().command("SADD", "queues", b'a"},b="\\\n\xff')
     for code in [b'A"B\\', b"\xff", b"\xfe", b"A}B"]:
         group.data[0].raw().command("EVAL", "return redis.error_reply(ARGV[1] .. ' x')", 0, code)
     for node in [*group.data, group.sentinels[0], world.server(PRODUCT, "cluster-enabled yes")]:
@@ -176,7 +211,9 @@ def test_prometheus_follows_a_failover(world):
     odd_name = 'a"},b="\\n<é>'
     lone_sentinel = world.sentinel(PRODUCT)
     lone_sentinel.cmd("SENTINEL", "MONITOR", odd_name, "127.0.0.1", free_port(), 2)
+    group.data[0].cmd("SADD", "queues", odd_name)
     prometheus = Prometheus(world, world.processes)
+    assert [labels["queue"] for labels in prometheus.wait("redoubt_queue_waiting_jobs")] == [odd_name]
     assert {labels["master_name"] for labels in prometheus.wait("redoubt_failovers_total")} == {"mymaster", odd_name}
 
     group.data[0].kill9()

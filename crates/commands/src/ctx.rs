@@ -62,6 +62,32 @@ pub struct Env {
     pub skips_checksums: bool,
 }
 
+impl Default for Env {
+    /// That of a master with default settings, at time zero.
+    fn default() -> Env {
+        Env {
+            now: UnixMs(0),
+            limits: Limits::default(),
+            bulk_max: 512 << 20,
+            may_block: true,
+            in_script: false,
+            marks_cursors: false,
+            shown_pinned: None,
+            tenure: 0,
+            shares_idle_times: false,
+            from_master: false,
+            recorded: true,
+            lazy_user_del: false,
+            lazy_expire: false,
+            lazy_server_del: false,
+            compress: true,
+            hll_sparse_max: 3000,
+            reads_every_key: true,
+            skips_checksums: false,
+        }
+    }
+}
+
 impl Env {
     /// How a removal that another command brings about goes on the log.
     pub(crate) fn removal(&self, key: &[u8]) -> Effect {

@@ -13,7 +13,6 @@ use keyspace::{
 };
 use resp::{OwnedArgs, Protocol, Reply};
 use stdx::{Prng, UnixMs};
-use structures::Limits;
 
 /// The time at which every kit starts.
 pub const START: i64 = 1_700_000_000_000;
@@ -57,26 +56,7 @@ impl Default for Kit {
             space: Keyspace::new(4, 4, StripeBy::Hash),
             db: 0,
             protocol: Protocol::Resp2,
-            env: Env {
-                now,
-                limits: Limits::default(),
-                bulk_max: 512 << 20,
-                may_block: true,
-                in_script: false,
-                marks_cursors: false,
-                shown_pinned: None,
-                tenure: 0,
-                shares_idle_times: false,
-                from_master: false,
-                recorded: true,
-                lazy_user_del: false,
-                lazy_expire: false,
-                lazy_server_del: false,
-                compress: true,
-                hll_sparse_max: 3000,
-                reads_every_key: true,
-                skips_checksums: false,
-            },
+            env: Env { now, ..Env::default() },
             options: KeyOptions {
                 now,
                 expire: ExpireRule::Remove,

@@ -40,6 +40,8 @@ pub enum Kind {
     Memory(u64, u64),
     /// Bytes from 1 to the second number, raised to the first one.
     MemoryRaised(u64, u64),
+    /// Bytes with an optional unit, or -1.
+    MemoryOrOff,
     /// Bytes, or `n%` of `maxmemory`.
     MemoryOrPercent,
     /// Bytes, or `n%` of the container's or machine's memory.
@@ -547,6 +549,11 @@ directives! {
     "Watching" {
         slowlog_log_slower_than: i64 = "slowlog-log-slower-than" | "commandlog-execution-slower-than", Kind::Time(Micros, -1, LONG), "10000", Runtime, HIDDEN_ALIAS, "Microseconds from which SLOWLOG keeps a command; -1 = none.";
         slowlog_max_len: u64 = "slowlog-max-len" | "commandlog-slow-execution-max-len", int(0, LONG), "128", Runtime, HIDDEN_ALIAS, "Maximum length of the SLOWLOG.";
+        commandlog_request_larger_than: i64 = "commandlog-request-larger-than", Kind::MemoryOrOff, "1048576", Runtime, 0, "Bytes from which COMMANDLOG keeps a request; -1 = none (since Valkey 8.1).";
+        commandlog_large_request_max_len: u64 = "commandlog-large-request-max-len", int(0, LONG), "128", Runtime, 0, "Maximum length of the log of large requests (since Valkey 8.1).";
+        commandlog_reply_larger_than: i64 = "commandlog-reply-larger-than", Kind::MemoryOrOff, "1048576", Runtime, 0, "Bytes of a reply from which COMMANDLOG keeps its command; -1 = none (since Valkey 8.1).";
+        commandlog_large_reply_max_len: u64 = "commandlog-large-reply-max-len", int(0, LONG), "128", Runtime, 0, "Maximum length of the log of large replies (since Valkey 8.1).";
+        queue_keys: Vec<String> = "queue-keys", Kind::Words("up to 16 key patterns"), "", Runtime, 0, "Further lists and sorted sets that the metrics and the console show as job queues (Redoubt only).";
         latency_monitor_threshold: u64 = "latency-monitor-threshold", Kind::Time(Millis, 0, LONG), "0", Runtime, 0, "Milliseconds from which LATENCY keeps an event; 0 = off.";
         latency_tracking: bool = "latency-tracking", BOOL, "yes", Runtime, 0, "Time every command for INFO latencystats.";
         latency_tracking_info_percentiles: Vec<f64> = "latency-tracking-info-percentiles", Kind::Words("numbers from 0 to 100"), "50 99 99.9", Runtime, 0, "Percentiles of INFO latencystats.";
@@ -606,10 +613,6 @@ directives! {
         cluster_message_gossip_perc: u64 = "cluster-message-gossip-perc", int(1, 100), "10", Runtime, HIDDEN | NO_EFFECT, "Share of nodes named in a heartbeat (Valkey).";
         cluster_slot_migration_log_max_len: u64 = "cluster-slot-migration-log-max-len", int(0, LONG), "1000", Runtime, HIDDEN | NO_EFFECT, "Finished slot migrations to list (Valkey).";
         slot_migration_max_failover_repl_bytes: Text = "slot-migration-max-failover-repl-bytes", TEXT, "0", Runtime, HIDDEN | NO_EFFECT, "Lag at which a slot migration pauses writes (Valkey).";
-        commandlog_large_reply_max_len: u64 = "commandlog-large-reply-max-len", int(0, LONG), "128", Runtime, HIDDEN | NO_EFFECT, "Length of the log of large replies (Valkey).";
-        commandlog_large_request_max_len: u64 = "commandlog-large-request-max-len", int(0, LONG), "128", Runtime, HIDDEN | NO_EFFECT, "Length of the log of large requests (Valkey).";
-        commandlog_reply_larger_than: Text = "commandlog-reply-larger-than", TEXT, "1048576", Runtime, HIDDEN | NO_EFFECT, "Threshold for the log of large replies (Valkey).";
-        commandlog_request_larger_than: Text = "commandlog-request-larger-than", TEXT, "1048576", Runtime, HIDDEN | NO_EFFECT, "Threshold for the log of large requests (Valkey).";
         debug_context: Text = "debug-context", TEXT, "", Runtime, HIDDEN | NO_EFFECT, "Text for crash reports (Valkey).";
         dual_channel_replication_enabled: bool = "dual-channel-replication-enabled", BOOL, "no", Runtime, HIDDEN | NO_EFFECT, "A second connection for full syncs (Valkey).";
         enable_debug_assert: bool = "enable-debug-assert", BOOL, "no", Runtime, HIDDEN | NO_EFFECT, "Additional assertions (Valkey).";

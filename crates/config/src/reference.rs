@@ -102,6 +102,7 @@ fn value_text(row: &Directive) -> String {
         Kind::Capped(min, max) => format!("number, capped to {min} to {max}"),
         Kind::Memory(0, max) if max >= i64::MAX as u64 => "size".into(),
         Kind::Memory(min, max) => format!("size {min} {}", upto(max)),
+        Kind::MemoryOrOff => "size, or -1".into(),
         Kind::MemoryRaised(floor, _) => format!("size, raised to {floor}"),
         Kind::MemoryOrPercent => "size, or n% of `maxmemory`".into(),
         Kind::MemoryOrShare => "size, or n% of the container's or machine's memory".into(),

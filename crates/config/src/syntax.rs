@@ -94,7 +94,11 @@ pub(crate) fn values_of(row: &Directive, words: &[Vec<u8>]) -> Vec<Vec<u8>> {
     }
     let has_sizes = matches!(
         row.kind,
-        Kind::Memory(..) | Kind::MemoryRaised(..) | Kind::MemoryOrPercent | Kind::MemoryOrShare
+        Kind::Memory(..)
+            | Kind::MemoryRaised(..)
+            | Kind::MemoryOrOff
+            | Kind::MemoryOrPercent
+            | Kind::MemoryOrShare
     ) || row.name == "client-output-buffer-limit";
     if has_sizes {
         values.dedup_by(|unit, number| {

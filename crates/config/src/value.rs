@@ -189,6 +189,14 @@ fn parse_number(row: &Directive, word: &[u8]) -> Result<i128, String> {
             let number = parse_memory(word).ok_or("argument must be a memory value")?;
             Ok(between(i128::from(number), 1, max)?.max(i128::from(floor)))
         }
+        Kind::MemoryOrOff => {
+            let bytes = parse_memory(word).filter(|_| word.first().is_some_and(u8::is_ascii_digit));
+            between(
+                bytes.map_or_else(|| parse_integer(word), |it| Ok(it.into()))?,
+                -1,
+                i64::MAX as u64,
+            )
+        }
         Kind::Octal(min, max) => {
             let reason = "argument couldn't be parsed as an octal number";
             let number = parse_octal(word).ok_or(reason)?;
@@ -448,15 +456,21 @@ impl Value for OutputBufferLimits {
 }
 
 impl Value for Vec<String> {
-    fn set(&mut self, _: &Directive, words: &[&[u8]], _: Origin) -> Result<(), String> {
+    fn set(&mut self, row: &Directive, words: &[&[u8]], _: Origin) -> Result<(), String> {
+        let [too_many, not_text] = match row.name.ends_with("bind") {
+            true => {
+                ["Too many bind addresses specified.", "Failed to bind to specified addresses."]
+            }
+            false => ["argument must have at most 16 words", "argument must be UTF-8 text"],
+        };
         if words.len() > 16 {
-            return Err("Too many bind addresses specified.".into());
+            return Err(too_many.into());
         }
         // A lone empty word means: no address.
         let words = if matches!(words, [word] if word.is_empty()) { &[] } else { words };
         let texts: Result<Vec<String>, _> =
             words.iter().map(|word| String::from_utf8(word.to_vec())).collect();
-        *self = texts.map_err(|_| "Failed to bind to specified addresses.")?;
+        *self = texts.map_err(|_| not_text)?;
         Ok(())
     }
 

@@ -95,6 +95,13 @@ impl<'a> Keys<'a> {
         Keys { held, known, db, options, changes: Changes::default(), touched: None, undo: None }
     }
 
+    /// Begins another command under the same stripes, with a key whose hash is known.
+    #[inline]
+    pub fn begin_next(&mut self, key: &'a [u8], hash: u64) {
+        debug_assert_eq!(hash, hash_bytes(key));
+        (self.known, self.touched) = (Some((key, hash)), None);
+    }
+
     /// The keyspace as a whole.
     pub fn space(&self) -> &'a Keyspace {
         self.held.space()

@@ -8,6 +8,7 @@
 //! passes a write that the replica lacks.
 
 mod errors;
+mod plain_writes;
 
 use crate::client::ClientInfo;
 use crate::evict::NextLook;
@@ -61,6 +62,9 @@ fn is_written(args: &Args<'_>) -> bool {
     !["ping", "select", "replconf", "publish", "spublish"].iter().any(|name| args.is(0, name))
 }
 
+/// The master's commands are not judged: no limit but memory.
+const LIMITS: Limits = Limits { bulk_max: u64::MAX, authenticated: true };
+
 /// Room that a link keeps for what comes next.
 const BUFFER_KEPT: usize = 1 << 20;
 
@@ -96,10 +100,10 @@ fn stops_stream(worker: &Worker, command: &str, error: &str) -> bool {
 struct Ahead {
     batch: Batch,
     prepared: Vec<Prepared>,
+    places: Vec<plain_writes::Places>,
 }
 
 impl Ahead {
-    /// A write from a router is four commands.
     const COMMANDS: usize = 64;
 }
 
@@ -208,6 +212,10 @@ impl StreamApplier {
         worker.next_look = NextLook::default();
         let mut ahead = std::mem::take(&mut self.ahead);
         let result = loop {
+            while self.failure.is_none() && self.run_plain_writes(node, worker, &mut ahead) {}
+            if self.failure.is_some() {
+                break Ok(());
+            }
             match self.run_batch(node, worker, &mut ahead) {
                 Ok(true) => {}
                 ended => break ended.map(drop),
@@ -223,11 +231,10 @@ impl StreamApplier {
         &mut self,
         node: &Node,
         worker: &mut Worker,
-        Ahead { batch, prepared }: &mut Ahead,
+        Ahead { batch, prepared, .. }: &mut Ahead,
     ) -> Result<bool, ProtocolError> {
-        // The master's commands are not judged: no limit but memory.
-        let (limits, from) = (Limits { bulk_max: u64::MAX, authenticated: true }, self.start);
-        self.decoder.decode_ahead(&self.buffer[from..], &limits, Ahead::COMMANDS, batch)?;
+        let from = self.start;
+        self.decoder.decode_ahead(&self.buffer[from..], &LIMITS, Ahead::COMMANDS, batch)?;
         if batch.is_empty() {
             if from == self.buffer.len() {
                 self.start = 0;
@@ -371,22 +378,30 @@ impl StreamApplier {
             return next;
         }
         self.start += std::mem::take(&mut self.exec_bytes);
-        let has_run = !worker.replay_errors.is_empty();
-        let errors = take_errors(node, worker, reply, Stray::Master, &args);
-        // A command that is refused while it is queued aborts its whole transaction.
-        let aborts = session.multi.is_some();
-        let Some((command, error)) =
-            errors.iter().find(|(command, error)| aborts || stops_stream(worker, command, error))
-        else {
-            return next;
-        };
-        self.failure = Some(ApplyFailure {
-            reason: describe(node, command, error),
-            unsupported: !is_data_error(command, error),
-            is_partial: has_run && worker.applied.is_compound,
-        });
-        Next::Close
+        self.failure = check_errors(node, worker, session, reply, &args);
+        if self.failure.is_some() { Next::Close } else { next }
     }
+}
+
+/// Takes the errors of the command that has just run, and returns the first that stops the stream.
+fn check_errors(
+    node: &Node,
+    worker: &mut Worker,
+    session: &Session,
+    reply: &mut Reply,
+    args: &Args<'_>,
+) -> Option<ApplyFailure> {
+    let has_run = !worker.replay_errors.is_empty();
+    let errors = take_errors(node, worker, reply, Stray::Master, args);
+    // A command that is refused while it is queued aborts its whole transaction.
+    let aborts = session.multi.is_some();
+    let (command, error) =
+        errors.iter().find(|(command, error)| aborts || stops_stream(worker, command, error))?;
+    Some(ApplyFailure {
+        reason: describe(node, command, error),
+        unsupported: !is_data_error(command, error),
+        is_partial: has_run && worker.applied.is_compound,
+    })
 }
 
 /// A command of an append-only file that this server cannot run, described for the log.

@@ -11,6 +11,7 @@ mod retry;
 mod route;
 mod scripts;
 mod served;
+mod stream_writes;
 mod sync_mode;
 mod transaction;
 
@@ -121,7 +122,11 @@ impl Node {
         if let Some(numbering) = &mut session.numbering
             && let Some(ending) = replay::ending(next)
         {
-            numbering.count(ending, reply.since(mark), session.multi.is_some());
+            match reply.is_shared() {
+                // It is too large to keep.
+                true => numbering.count(::replay::Ending::Other, b"$", false),
+                false => numbering.count(ending, reply.since(mark), session.multi.is_some()),
+            }
         }
         if worker.mode != Mode::EventLoop {
             worker.stats.locked_at_us.store(0, Relaxed);
@@ -131,7 +136,7 @@ impl Node {
             && next == Next::Continue
         {
             let usec = worker.now.mono_us.saturating_sub(start_us);
-            self.cluster.slot_stats.note(asked, usec, reply.since(mark).len());
+            self.cluster.slot_stats.note(asked, usec, reply.len_since(mark));
         }
         if !worker.changed.is_empty() {
             let mut own = Own { id: session.info.id, after: &mut session.after };
@@ -174,6 +179,7 @@ impl Node {
         if !session.pushes.is_empty() {
             self.wait_as_push(worker);
             let pushes = std::mem::take(&mut session.pushes);
+            reply.unshare();
             let own: Vec<u8> = reply.since(mark).to_vec();
             reply.rewind(mark);
             reply.buffer_mut().extend_from_slice(&pushes);
@@ -367,7 +373,14 @@ impl Node {
             if !matches!(next, Next::Hold(_) | Next::Long | Next::Park(_)) {
                 let failed = reply.since(mark).first() == Some(&b'-');
                 self.tell_monitors(worker, session, command, args);
-                self.account(worker, session, command, args, start_us, failed);
+                self.account(
+                    worker,
+                    session,
+                    command,
+                    args,
+                    start_us,
+                    (failed, reply.len_since(mark)),
+                );
             }
             return next;
         }
@@ -493,7 +506,7 @@ impl Node {
             self.tell_monitors(worker, session, command, args);
         }
         if next != Next::Long {
-            self.account(worker, session, command, args, start_us, failed);
+            self.account(worker, session, command, args, start_us, (failed, reply.len_since(mark)));
         }
         next
     }

@@ -110,8 +110,8 @@ impl Node {
 
     /// The slow log's length, and the ID and microseconds of its newest entry.
     pub fn slowlog_summary(&self) -> (usize, Option<(u64, u64)>) {
-        let log = lock(&self.slowlog);
-        (log.entries.len(), log.entries.front().map(|entry| (entry.id, entry.usec)))
+        let log = lock(&self.command_logs[crate::LogKind::Slow as usize]);
+        (log.entries.len(), log.entries.front().map(|entry| (entry.id, entry.amount)))
     }
 
     /// The last spike of each latency event: its Unix time and milliseconds.

@@ -29,6 +29,7 @@ mod gate;
 pub mod group_settings;
 mod health;
 mod host;
+mod hot_keys;
 mod import;
 mod mailbox;
 pub mod managed;
@@ -43,6 +44,7 @@ mod ownership;
 mod prepare;
 mod propagate;
 mod pubsub;
+mod queue_watch;
 mod redirect;
 mod registry;
 pub mod replay;
@@ -89,6 +91,7 @@ pub use host::{
     ControlHost, DataHost, DebugHost, Host, MemoryFacts, PeerHost, ProcessFacts, ShutdownHow,
     StateHost, StorageHost,
 };
+pub use hot_keys::HotKeys;
 pub use import::ImportApplier;
 pub use mailbox::{Mailbox, Message};
 pub use memory::{Buffer, DefragStats, MemoryBudget, MemoryLimit, ReadNotes};
@@ -99,6 +102,7 @@ pub use node::{Node, NodeOptions};
 pub use ownership::fuzz_copies;
 pub use prepare::Prepared;
 pub use pubsub::{PubSub, Topic};
+pub use queue_watch::{QueueReport, QueueState};
 pub use registry::{
     CommandEntry, CommandRef, Registry, Rename, Run, is_command, registry, rename_commands,
 };
@@ -107,7 +111,7 @@ pub use sentinel::SentinelMode;
 pub use session::{Multi, ReplyMode, Session, Watch};
 pub use settings::Settings;
 pub use shutdown::Shutdown;
-pub use slowlog::{LatencyMonitor, SlowEntry, SlowLog};
+pub use slowlog::{CommandLog, LatencyMonitor, LogEntry, LogKind};
 pub use stats::{CommandStat, Stats, WorkerStats};
 pub use status::Status;
 pub use storage::{Persistence, SaveStart, Schedule};

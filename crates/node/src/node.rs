@@ -12,7 +12,7 @@ use crate::pubsub::PubSub;
 use crate::registry::registry;
 use crate::sentinel::SentinelMode;
 use crate::settings::Settings;
-use crate::slowlog::{LatencyMonitor, SlowLog};
+use crate::slowlog::{CommandLog, LatencyMonitor};
 use crate::stats::Stats;
 use crate::storage::Persistence;
 use arc_swap::ArcSwap;
@@ -98,8 +98,10 @@ pub struct Node {
     /// Connections that get every command.
     pub(crate) monitors: Monitors,
     pub(crate) debug: DebugSwitches,
-    /// Slow commands.
-    pub(crate) slowlog: Mutex<SlowLog>,
+    /// Slow and large commands, by [`crate::LogKind`].
+    pub(crate) command_logs: [Mutex<CommandLog>; 3],
+    pub(crate) hot_keys: crate::HotKeys,
+    pub(crate) queue_watch: crate::queue_watch::QueueWatch,
     /// Latency spikes.
     pub(crate) latency: Mutex<LatencyMonitor>,
     pub(crate) cluster: crate::ClusterSide,
@@ -189,6 +191,7 @@ impl Node {
         };
         let group_settings =
             crate::group_settings::GroupSettings::new(&options.config, options.data_host.is_some());
+        let queue_watch = crate::queue_watch::QueueWatch::new(options.config.cluster_enabled);
         let settings = derive_settings(options.config, 1 << 30, crate::MemoryLimit::default());
         let started = now.unix().secs();
         Node {
@@ -219,7 +222,9 @@ impl Node {
             managed: crate::managed::Managed::default(),
             scripts: crate::Scripts::default(),
             monitors: Monitors::default(),
-            slowlog: Mutex::new(SlowLog::default()),
+            command_logs: Default::default(),
+            hot_keys: crate::HotKeys::default(),
+            queue_watch,
             latency: Mutex::new(LatencyMonitor::default()),
             cluster: crate::ClusterSide::default(),
             shutdown: crate::Shutdown::default(),
@@ -381,6 +386,13 @@ impl Node {
             "aof-write-alone"
         };
         self.timed(&["aof-write", beside], work)
+    }
+
+    /// Ends a measurement of HOTKEYS whose time is up.
+    pub fn check_hot_keys(&self) {
+        if self.hot_keys.is_running() {
+            drop(self.hot_keys.at(crate::command::hot_keys::moment(self.host())));
+        }
     }
 
     /// Notes a latency spike if the monitor is on.

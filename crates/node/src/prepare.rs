@@ -88,20 +88,31 @@ impl Node {
                 out.push(Prepared::default());
                 continue;
             }
-            let mut prepared = self.prepare(session.db, &args, last);
+            let prepared = self.prepare_ahead(session.db, &args, last);
             last = prepared.command;
-            if prepared.place.is_none() && last.is_some_and(|command| command.runs_script()) {
-                // Without keys it is an argument, which may be long.
-                let key = args.get(FIRST_KEY_OF_SCRIPT).filter(|_| args.at(2) != b"0");
-                prepared.likely = key.map(|key| self.keyspace.place_of(key));
-            }
-            if let Some(command) = last
-                && command.member != 0
-            {
-                prepared.member = args.get(command.member).map_or(0, structures::hash::hash_bytes);
-            }
             out.push(prepared);
         }
+    }
+
+    /// [`Node::prepare`], with what only a prefetch needs.
+    #[inline]
+    pub(crate) fn prepare_ahead(
+        &self,
+        db: usize,
+        args: &Args<'_>,
+        last: Option<CommandRef>,
+    ) -> Prepared {
+        let mut prepared = self.prepare(db, args, last);
+        let Some(command) = prepared.command else { return prepared };
+        if prepared.place.is_none() && command.runs_script() {
+            // Without keys it is an argument, which may be long.
+            let key = args.get(FIRST_KEY_OF_SCRIPT).filter(|_| args.at(2) != b"0");
+            prepared.likely = key.map(|key| self.keyspace.place_of(key));
+        }
+        if command.member != 0 {
+            prepared.member = args.get(command.member).map_or(0, structures::hash::hash_bytes);
+        }
+        prepared
     }
 
     /// Starts loading what prepared requests will read. Pays off for more than one.

@@ -1,16 +1,46 @@
-//! Commands that took long, and events that did: SLOWLOG and LATENCY.
+//! Commands that took long or were large, and events that took long: SLOWLOG, COMMANDLOG and LATENCY.
 
+use config::Config;
 use std::collections::{BTreeMap, VecDeque};
 
-/// One slow command.
+/// One of the logs of COMMANDLOG.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogKind {
+    /// SLOWLOG shows this one too.
+    Slow,
+    /// By the bytes of the request.
+    LargeRequest,
+    /// By the bytes of the reply.
+    LargeReply,
+}
+
+impl LogKind {
+    /// Each with its name.
+    pub const ALL: [(LogKind, &str); 3] = [
+        (LogKind::Slow, "slow"),
+        (LogKind::LargeRequest, "large-request"),
+        (LogKind::LargeReply, "large-reply"),
+    ];
+
+    /// How many entries the log keeps.
+    pub fn max_len(self, config: &Config) -> usize {
+        (match self {
+            LogKind::Slow => config.slowlog_max_len,
+            LogKind::LargeRequest => config.commandlog_large_request_max_len,
+            LogKind::LargeReply => config.commandlog_large_reply_max_len,
+        }) as usize
+    }
+}
+
+/// One logged command.
 #[derive(Clone, Debug)]
-pub struct SlowEntry {
+pub struct LogEntry {
     /// Number, never used again.
     pub id: u64,
     /// Unix seconds of its start.
     pub time: i64,
-    /// Microseconds that it took.
-    pub usec: u64,
+    /// Microseconds that it took, or bytes.
+    pub amount: u64,
     /// Its arguments, shortened.
     pub args: Vec<Vec<u8>>,
     /// Peer's address.
@@ -19,24 +49,24 @@ pub struct SlowEntry {
     pub name: String,
 }
 
-/// The newest slow commands.
+/// The newest commands of one [`LogKind`].
 #[derive(Debug, Default)]
-pub struct SlowLog {
+pub struct CommandLog {
     /// Newest first.
-    pub entries: VecDeque<SlowEntry>,
+    pub entries: VecDeque<LogEntry>,
     next_id: u64,
 }
 
 const SLOWLOG_ARGS_MAX: usize = 32;
 const SLOWLOG_ARG_BYTES_MAX: usize = 128;
 
-impl SlowLog {
+impl CommandLog {
     /// Adds a command; the oldest beyond `max` go.
     pub fn add<'a>(
         &mut self,
         max: usize,
         time: i64,
-        usec: u64,
+        amount: u64,
         args: impl ExactSizeIterator<Item = &'a [u8]>,
         addr: &str,
         name: &str,
@@ -62,10 +92,10 @@ impl SlowLog {
         }
         let id = self.next_id;
         self.next_id += 1;
-        self.entries.push_front(SlowEntry {
+        self.entries.push_front(LogEntry {
             id,
             time,
-            usec,
+            amount,
             args: short,
             addr: addr.to_string(),
             name: name.to_string(),

@@ -1,7 +1,8 @@
 //! What the allocator and the kernel say of the process's memory.
 
 use super::sys;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 pub use structures::Counting;
 
 /// What a simulated process uses. The real figure would differ between runs of a seed.
@@ -173,8 +174,16 @@ pub fn available() -> Option<u64> {
     if_simulated!(None);
     let address_space = rustix::process::getrlimit(rustix::process::Resource::As).current;
     let by_address_space = address_space.map(|limit| limit.saturating_sub(statm()[0]));
-    let by_cgroup = container_limit().map(|limit| limit.saturating_sub(resident_anonymous()));
+    let by_cgroup = recent_limit().map(|limit| limit.saturating_sub(resident_anonymous()));
     by_address_space.into_iter().chain(by_cgroup).min()
+}
+
+/// [`container_limit`] as of at most a second ago. Reading it opens a file for each level of the cgroup.
+fn recent_limit() -> Option<u64> {
+    static LAST: Mutex<Option<(Instant, Option<u64>)>> = Mutex::new(None);
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    last.take_if(|(at, _)| at.elapsed() >= Duration::from_secs(1));
+    last.get_or_insert_with(|| (Instant::now(), container_limit())).1
 }
 
 /// Physical memory of the machine, bytes.

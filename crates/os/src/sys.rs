@@ -284,6 +284,9 @@ pub fn is_thread_runnable(name: &str) -> bool {
     stats.any(|stat| stat.contains(&runnable))
 }
 
+/// The slice of each thread that a request waits for: workers, routers' loops and a replica's link.
+pub const SERVING_SLICE_US: u64 = 300;
+
 /// Asks the scheduler for short slices for the calling thread, so that it gets a core at once when a
 /// request arrives, also from a thread that computes (a snapshot, a replica that loads on the same
 /// machine). Kernels before 6.12 take no notice.

@@ -36,7 +36,7 @@ pub use numbering::{Ending, Numbering, Slip, is_refusal};
 pub use routers::{Predecessor, Roster, Routers, UNNAMED, WAIT_MS};
 pub use scripts::{SCRIPTS_AUX, ScriptChange};
 pub use sessions::Resumed;
-pub use stream::{Arrivals, MULTI, is_record, plain_write};
+pub use stream::{Arrivals, EXEC, MULTI, is_record, plain_write, record_ahead};
 pub use watch::{ChangeIndex, WatchMark, has_changed};
 pub use write::{PendingReplies, Permit};
 
@@ -339,6 +339,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub fn fuzz(data: &[u8]) {
     routers::fuzz(data);
     scripts::fuzz(data);
+    stream::fuzz(data);
     watch::fuzz(data);
     let mut table = Table::default();
     for payload in data.split(|byte| *byte == b';') {

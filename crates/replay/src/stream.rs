@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering::Acquire;
 
 /// The encoded command.
 pub const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
-const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+/// Likewise.
+pub const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
 enum Arrival {
     Record,
@@ -27,7 +28,7 @@ impl Arrivals {
     pub fn note(&mut self, replay: &Replay, args: &Args<'_>, place: Range<usize>) -> bool {
         if is_record(args) {
             let end = place.end - 2;
-            self.0.push((Arrival::Record, end - args.at(1).len()..end));
+            self.note_record(end - args.at(1).len()..end);
             return true;
         }
         if args.len() == 3
@@ -38,6 +39,12 @@ impl Arrivals {
             self.0.push((Arrival::Message, place));
         }
         false
+    }
+
+    /// Takes a record that [`record_ahead`] has found.
+    #[inline]
+    pub fn note_record(&mut self, place: Range<usize>) {
+        self.0.push((Arrival::Record, place));
     }
 
     /// Takes bytes that stand in for lost records.
@@ -62,13 +69,13 @@ impl Arrivals {
 
 impl Replay {
     /// Applies what has arrived in `bytes`, together with `append`, which puts them in the log unless `tenure` has ended.
-    pub fn apply_stream(
+    pub fn apply_stream<B: AsRef<[u8]>>(
         &self,
         host: &impl Host,
         arrivals: &Arrivals,
-        bytes: &mut Vec<u8>,
+        bytes: B,
         tenure: u64,
-        append: impl FnOnce(&mut Vec<u8>),
+        append: impl FnOnce(B),
     ) {
         let mut table = self.lock();
         if host.log().tenure() != tenure {
@@ -77,8 +84,8 @@ impl Replay {
         let ring_bytes = host.ring_bytes();
         for (arrival, place) in &arrivals.0 {
             match arrival {
-                Arrival::Record => table.apply(&bytes[place.clone()], ring_bytes),
-                Arrival::Message => table.ring.push(&bytes[place.clone()], ring_bytes),
+                Arrival::Record => table.apply(&bytes.as_ref()[place.clone()], ring_bytes),
+                Arrival::Message => table.ring.push(&bytes.as_ref()[place.clone()], ring_bytes),
                 Arrival::Filler => table.clear(),
             }
         }
@@ -109,8 +116,49 @@ pub fn plain_write(batch: &Batch, index: usize, stream: &[u8]) -> Option<usize> 
     fits.then_some(EXEC.len())
 }
 
+/// If MULTI and a record begin at `start`, the record's place and where the next command begins. It is quicker than decoding the two.
+#[inline]
+pub fn record_ahead(stream: &[u8], start: usize) -> Option<(Range<usize>, usize)> {
+    const PING: &[u8] = b"*2\r\n$4\r\nPING\r\n$";
+    let rest = stream.get(start..)?.strip_prefix(MULTI)?.strip_prefix(PING)?;
+    let digits = rest.iter().take(7).position(|byte| *byte == b'\r')?;
+    let len = usize::try_from(stdx::parse_i64(&rest[..digits])?).ok()?;
+    let (record, after) = rest[digits..].strip_prefix(b"\r\n")?.split_at_checked(len)?;
+    let end = stream.len() - after.len();
+    (record.starts_with(MAGIC) && after.starts_with(b"\r\n")).then_some((end - len..end, end + 2))
+}
+
+/// Whatever [`record_ahead`] takes for a record, the decoder does too.
+pub(crate) fn fuzz(data: &[u8]) {
+    let stream = [MULTI, b"*2\r\n$4\r\nPING\r\n$", data].concat();
+    let Some((place, next)) = record_ahead(&stream, 0) else { return };
+    let (mut batch, limits) =
+        (Batch::default(), resp::Limits { bulk_max: u64::MAX, authenticated: true });
+    assert!(resp::Decoder::new().decode_ahead(&stream, &limits, 2, &mut batch).is_ok());
+    let args = batch.args(1, &stream);
+    assert!(is_record(&args) && args.at(1) == &stream[place] && batch.end(1) == next);
+}
+
 /// Whether a command of the stream carries a record.
 #[inline]
 pub fn is_record(args: &Args<'_>) -> bool {
     args.len() == 2 && args.at(1).starts_with(MAGIC) && args.is(0, "ping")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_recognized_only_when_it_is_whole() {
+        let stream = [b"x", MULTI, b"*2\r\n$4\r\nPING\r\n$4\r\n\xffr\r\n\r\n"].concat();
+        let end = stream.len();
+        assert_eq!(record_ahead(&stream, 1), Some((end - 6..end - 2, end)));
+        assert!((0..end).all(|cut| record_ahead(&stream[..cut], 1).is_none()));
+        for other in [&b"4\r\n\xffs..\r\n"[..], b"04\r\n\xffr..\r\n", b"-1\r\n", b"4\r\n\xffr..xx"]
+        {
+            assert_eq!(record_ahead(&[MULTI, b"*2\r\n$4\r\nPING\r\n$", other].concat(), 0), None);
+        }
+        fuzz(b"3\r\n\xffra\r\n");
+    }
 }

@@ -60,6 +60,7 @@ impl<'a> Args<'a> {
     }
 
     /// True if argument `index` is there and equals `word`, letters of either case.
+    #[inline]
     pub fn is(&self, index: usize, word: &str) -> bool {
         self.get(index).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
     }
@@ -75,6 +76,14 @@ impl<'a> Args<'a> {
     pub fn encoded_len(&self) -> usize {
         let words = self.iter().map(|arg| head_len(arg.len()) + arg.len() + 2);
         head_len(self.len()) + words.sum::<usize>()
+    }
+
+    /// [`Args::encoded_len`], if that reaches `bytes`. For a small request it costs no walk over the arguments.
+    #[inline]
+    pub fn encoded_len_from(&self, bytes: usize) -> Option<usize> {
+        // An argument's head and line ends take at most 15 bytes.
+        let bound = self.buffer.len() + 15 * (self.len() + 1);
+        (bound >= bytes).then(|| self.encoded_len()).filter(|len| *len >= bytes)
     }
 
     /// The first `count` arguments, if there are so many.
@@ -416,6 +425,29 @@ impl Decoder {
             }
         }
         Ok(())
+    }
+
+    /// Adds the request at `start` to `batch`, if it is whole and [encoded](Args::encoded) as usual, and returns where it ends.
+    /// No other request may be in progress, and none is afterwards.
+    #[inline]
+    pub fn decode_at(
+        &mut self,
+        buffer: &[u8],
+        start: usize,
+        limits: &Limits,
+        batch: &mut Batch,
+    ) -> Option<usize> {
+        let rest = buffer[..buffer.len().min(BATCH_BYTES)].get(start..)?;
+        match self.decode(rest, limits) {
+            Ok(Decoded::Request { consumed }) if self.form == Form::Exact => {
+                batch.push(&self.ranges, start, start + consumed, Form::Exact);
+                Some(start + consumed)
+            }
+            _ => {
+                self.start_over();
+                None
+            }
+        }
     }
 
     /// Forgets the part of a request that was seen: the next call starts at another place.

@@ -5,6 +5,7 @@
 //! Source: the RESP2 and RESP3 specifications.
 
 mod bounds;
+mod shared;
 
 use crate::encode::{push_bulk, push_head};
 
@@ -28,6 +29,8 @@ pub struct Reply {
     buffer: Vec<u8>,
     protocol: Protocol,
     bounds: bounds::Bounds,
+    may_share: bool,
+    shared: Option<shared::Shared>,
 }
 
 impl Reply {
@@ -38,7 +41,7 @@ impl Reply {
 
     /// Writes on into `buffer`.
     pub fn with_buffer(buffer: Vec<u8>, protocol: Protocol) -> Reply {
-        Reply { buffer, protocol, bounds: bounds::Bounds::default() }
+        Reply { buffer, protocol, ..Reply::default() }
     }
 
     /// The protocol version in force.
@@ -90,10 +93,15 @@ impl Reply {
     /// Drops everything written after `mark`.
     pub fn rewind(&mut self, mark: ReplyMark) {
         self.buffer.truncate(mark.0);
+        self.shared.take_if(|it| it.at > mark.0);
     }
 
     /// What was written after `mark`.
     pub fn since(&self, mark: ReplyMark) -> &[u8] {
+        debug_assert!(
+            self.shared.as_ref().is_none_or(|it| it.at <= mark.0),
+            "these bytes lack a string"
+        );
         &self.buffer[mark.0.min(self.buffer.len())..]
     }
 

@@ -155,6 +155,7 @@ const TABLE: &[(Kind, Flags, &str)] = &[
         WRITE,
         "asking bgrewriteaof bgsave debug failover migrate move readonly readwrite",
     ),
+    (Kind::Admin, WRITE, "commandlog hotkeys"),
     (Kind::Admin, WRITE, "replicaof restore-asking save shutdown slaveof swapdb trimslots"),
     // As a write it would need a replay session, which a paused master cannot open.
     (Kind::Admin, READ, "client|unpause"),
@@ -167,6 +168,7 @@ const TABLE: &[(Kind, Flags, &str)] = &[
         "client|trackinginfo config|get function|dump function|list function|stats",
     ),
     (Kind::Plain, READ, "memory|stats memory|usage module|list slowlog|get slowlog|len"),
+    (Kind::Plain, READ, "commandlog|get commandlog|len hotkeys|get"),
     (Kind::Plain, WRITE, "publish spublish"),
     (Kind::Script, WRITE, "eval evalsha fcall"),
     (Kind::Script, READ, "eval_ro evalsha_ro fcall_ro"),

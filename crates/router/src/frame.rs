@@ -67,6 +67,11 @@ pub struct Framer {
 }
 
 impl Framer {
+    /// Whether the frame lacks only so many bytes of a string, with its line end.
+    pub fn lacks_only(&self, bytes: usize) -> bool {
+        (self.values_left, self.payload_left) == (0, bytes)
+    }
+
     /// Returns how many of these bytes it has scanned, and whether they end a frame. The next call starts after them.
     #[inline]
     pub fn scan(&mut self, bytes: &[u8]) -> Result<(usize, bool), Malformed> {

@@ -85,6 +85,12 @@ impl Stream {
         }
     }
 
+    /// One [`Stream::write_parts`], which returns the bytes that were taken. The next write reports a failure.
+    pub fn write_slices(&mut self, slices: &[&[u8]]) -> usize {
+        self.write_parts(&Vec::from_iter(slices.iter().map(|slice| io::IoSlice::new(slice))))
+            .unwrap_or(0)
+    }
+
     /// See [`channel::Channel::hand_over`].
     #[inline]
     pub fn hand_over(&mut self, buffer: &mut Vec<u8>) -> bool {

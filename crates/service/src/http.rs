@@ -205,11 +205,11 @@ impl Source for Endpoint {
         self.data().ok_or_else(unavailable)?.authorize(peer, login)
     }
 
-    fn metrics(&self, out: &mut Metrics) {
+    fn metrics(&self, user: &[u8], out: &mut Metrics) {
         let (roles, card) = (lock(&self.roles).clone(), self.card());
-        roles.data.iter().for_each(|data| data.role().endpoint().metrics(out));
+        roles.data.iter().for_each(|data| data.role().endpoint().metrics(user, out));
         roles.sentinel.iter().for_each(|sentinel| sentinel.role().group_metrics(out));
-        roles.router.iter().for_each(|router| router.role().endpoint().metrics(out));
+        roles.router.iter().for_each(|router| router.role().endpoint().metrics(user, out));
 
         let help = "Whether this machine has the data and, in sync mode, a vote.";
         out.flag("redoubt_group_copy", help, &[], card.health.is_copy());

@@ -332,6 +332,14 @@ impl Link {
         Failure::check(self.client.call(words)?)
     }
 
+    /// Sends the commands at once, and returns a reply for each. An error reply is a reply.
+    pub fn pipeline(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Value>, Failure> {
+        let mut bytes = Vec::new();
+        commands.iter().for_each(|words| resp::encode_command(&mut bytes, words));
+        self.client.send_raw(&bytes)?;
+        commands.iter().map(|_| Ok(self.client.receive()?)).collect()
+    }
+
     /// Runs a command that the member may lack or forbid. A refusal is remembered, to spare its error counters.
     pub fn optional(&mut self, words: &[&str]) -> io::Result<Value> {
         let command = words.join(" ");

@@ -46,6 +46,10 @@ pub enum Combine {
     Events,
     /// Buckets are added.
     Histograms,
+    /// The first that is not null counts.
+    Any,
+    /// The reports of HOTKEYS become one.
+    Hottest,
 }
 
 /// Commands, their treatment, and what the manual says. For a refusal, that is what to do instead.
@@ -62,7 +66,7 @@ pub const TABLE: &[(&str, Treatment, &str)] = &[
         "Runs on all masters, and answers the highest count",
     ),
     (
-        "CLIENT UNPAUSE, CONFIG RESETSTAT, SLOWLOG RESET, MEMORY PURGE",
+        "CLIENT UNPAUSE, CONFIG RESETSTAT, SLOWLOG RESET, COMMANDLOG RESET, MEMORY PURGE",
         Serving(First),
         "Runs on all masters",
     ),
@@ -73,11 +77,21 @@ pub const TABLE: &[(&str, Treatment, &str)] = &[
     ),
     ("LASTSAVE", Every(Lowest), "Answers the oldest time, and waits for a blocked shard"),
     (
-        "ACL LOG, SLOWLOG GET",
+        "ACL LOG, SLOWLOG GET, COMMANDLOG GET",
         Serving(Newest),
         "Merges the masters' entries, newest first. Each master numbers its own entries",
     ),
-    ("SLOWLOG LEN", Serving(Sum), "Adds up the masters' counts"),
+    ("SLOWLOG LEN, COMMANDLOG LEN", Serving(Sum), "Adds up the masters' counts"),
+    (
+        "HOTKEYS START, HOTKEYS STOP, HOTKEYS RESET",
+        Serving(Any),
+        "Runs on all masters. START refuses SLOTS",
+    ),
+    (
+        "HOTKEYS GET",
+        Serving(Hottest),
+        "Merges the masters' lists. `selected-slots` shows which shards have measured",
+    ),
     ("LATENCY LATEST", Serving(Events), "Shows each event's newest sample and highest maximum"),
     ("LATENCY HISTORY", Serving(Samples), "Merges the masters' samples"),
     ("LATENCY HISTOGRAM", Serving(Histograms), "Adds up the masters' histograms"),

@@ -75,15 +75,30 @@ export function chartPickers(state, redraw) {
  */
 export function charts(state, redraw) {
   const isSync = Object.values(state.members).some((member) => member?.info.replication_mode === "sync");
-  return h("div.charts", {}, [...CHARTS, ...(isSync ? [COMMITS] : [])].map((one) => chart(one, state.time, redraw)));
+  return h("div.charts", {}, [...CHARTS, ...(isSync ? [COMMITS] : [])].map((one) => chart(one, state.time, memoryLimit(state), redraw)));
 }
+
+/**
+ * The `maxmemory` of the nodes whose memory the chart shows: the chosen one, or the running masters. 0 if one has none.
+ * @param {State} state
+ */
+function memoryLimit(state) {
+  const nodes = scope ? [scope] : state.groups.flatMap((group) => group.nodes);
+  const shown = nodes.map((node) => state.members[node]).filter((member) => scope || holdsData(member));
+  const limits = shown.map((member) => Number(member?.info.maxmemory ?? 0));
+  return limits.every(Boolean) ? limits.reduce((sum, limit) => sum + limit, 0) : 0;
+}
+
+/** @param {import("./api.js").Member | undefined} member */
+const holdsData = (member) => member?.info.role === "master" && !member.error && member.info.group_shard !== "0";
 
 /**
  * @param {Chart} chart
  * @param {number} now
+ * @param {number} limit Of the memory; 0 for none.
  * @param {() => void} redraw
  */
-function chart({ title, format, field }, now, redraw) {
+function chart({ title, format, field }, now, limit, redraw) {
   const span = Math.max(20_000, now - (samples[0]?.time ?? now));
   const points = samples.map((values) => ({ ...values, x: 100 - (100 * (now - values.time)) / span, value: values[field] }));
   const peak = Math.max(0, ...points.map((point) => point.value));
@@ -103,7 +118,9 @@ function chart({ title, format, field }, now, redraw) {
     redraw();
   };
   const when = hovered ? new Date(hovered.time).toLocaleTimeString() : `last ${duration(Math.round(span / 1000) * 1000)}`;
-  const aside = field === "rate" && shown && h("span.aside.muted", {}, ` + ${count(shown.monitoring)} monitoring`);
+  const share = limit && shown ? ` of ${bytes(limit)} (${Math.round((100 * shown.memory) / limit)}%)` : " without a limit";
+  const remark = shown && (field === "rate" ? ` + ${count(shown.monitoring)} monitoring` : field === "memory" && share);
+  const aside = remark && h("span.aside.muted", {}, remark);
   return h(
     "figure.panel.chart",
     {},

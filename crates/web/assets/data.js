@@ -1,18 +1,33 @@
-// The Data page: queues, memory by database and prefix, and the largest keys.
+// The Data page: queues, memory by database and prefix, and the largest keys. A prefix opens to show its parts.
 
-import { badge, h, panel, table } from "./dom.js";
-import { bytes, count, nameOf, plural } from "./format.js";
+import { call } from "./api.js";
+import { badge, bar, h, panel, table } from "./dom.js";
+import { bytes, count, duration, nameOf, plural } from "./format.js";
 import { errorBanners } from "./reports.js";
 
 /** @import {State} from "./api.js" */
-/** @typedef {{db: number, prefix: string | null, keys: number, bytes: number}} Usage */
-/** @typedef {{library: string, name: string, db: number, node: string, depth: number, growth: number | null, depths: number[]}} Queue */
+/** @typedef {{db: number, prefix: string | null, raw: number[], keys: number, bytes: number}} Usage */
+
+/**
+ * @typedef {object} Queue
+ * @property {string} library
+ * @property {string} name
+ * @property {string | null} group
+ * @property {number} db
+ * @property {string} node
+ * @property {number} depth
+ * @property {number | null} age Seconds.
+ * @property {number | null} growth
+ * @property {number[]} depths
+ */
 
 /**
  * @typedef {object} Survey
+ * @property {{db: number, bytes: number[]} | null} focus
  * @property {Usage[]} databases
  * @property {Usage[]} prefixes
  * @property {number} omitted_prefixes
+ * @property {Usage[]} patterns
  * @property {{db: number, name: string, bytes: number, kind: string, node: string}[]} largest
  * @property {Queue[]} queues
  * @property {number} refused
@@ -23,9 +38,24 @@ import { errorBanners } from "./reports.js";
  * @property {[string, string][]} errors
  */
 
-/** @param {number} share From 0 to 1. */
-const bar = (share) =>
-  h("svg.bar", { viewBox: "0 0 1 1", preserveAspectRatio: "none", "aria-hidden": true }, h("rect", { width: share, height: 1 }));
+/** @type {Survey | undefined} Of all keys. */
+let whole;
+/** @type {Survey | undefined} Of the prefix that was opened last. */
+let part;
+/** @type {Usage[]} The opened prefixes, outermost first. */
+let path = [];
+
+function focus() {
+  const last = path.at(-1);
+  return last ? { db: last.db, bytes: last.raw } : null;
+}
+
+export async function loadData() {
+  /** @type {Survey} */
+  const survey = await call("data", { focus: focus() });
+  if (survey.focus) part = survey;
+  else whole = survey;
+}
 
 /** @param {number[]} depths */
 function trend(depths) {
@@ -44,11 +74,29 @@ function growth(perSecond) {
 
 /**
  * @param {State} state
- * @param {Survey | undefined} survey
+ * @param {() => void} redraw
  */
-export function dataPage(state, survey) {
+export function dataPage(state, redraw) {
+  const opened = focus();
+  const isCurrent = part?.focus?.db === opened?.db && String(part?.focus?.bytes) === String(opened?.bytes);
+  const survey = opened ? isCurrent && part : whole;
+  /**
+   * @param {string} text
+   * @param {Usage[]} target
+   */
+  const link = (text, target) => {
+    const onclick = () => {
+      path = target;
+      redraw();
+      // The next poll reports a failure.
+      loadData().then(redraw, () => {});
+    };
+    return h("button.link", { onclick }, h("code", {}, text));
+  };
   const title = h("h1", {}, "Data");
-  if (!survey) return [h("header", {}, title), h("p.panel.empty", {}, "Sampling…")];
+  const steps = path.map((usage, at) => link(usage.prefix ?? "", path.slice(0, at + 1)));
+  const trail = opened && h("p.trail", {}, link("All keys", []), h("span.muted", {}, `› db ${opened.db}`), steps.flatMap((step) => ["›", step]));
+  if (!survey) return [h("header", {}, title), trail, h("p.panel.empty", {}, "Sampling…")];
   const { databases, prefixes, largest, is_complete, scanned, keys, refused, errors } = survey;
   const total = databases.reduce((sum, usage) => sum + usage.bytes, 0);
   const about = is_complete ? "" : "≈ ";
@@ -63,19 +111,24 @@ export function dataPage(state, survey) {
   ];
   const queues = survey.queues
     .toSorted((a, b) => a.library.localeCompare(b.library) || a.name.localeCompare(b.name) || a.db - b.db)
-    .map((one) => [h("code", {}, one.name), one.library, where(one), h("b", {}, plural(one.depth, "job")), growth(one.growth), trend(one.depths)]);
+    .map((one) => [
+      h("code", {}, one.group === null ? one.name : `${one.name} (${one.group})`),
+      one.library,
+      where(one),
+      h("span", {}, h("b", {}, plural(one.depth, "job")), one.age !== null && h("span.muted", {}, `, the next for ${duration(1000 * one.age)}`)),
+      growth(one.growth),
+      trend(one.depths),
+    ]);
   const byDatabase = databases.map((usage) => [`db ${usage.db}`, ...figures(usage)]);
-  const byPrefix = prefixes.map((usage) => [
-    usage.prefix === null ? h("span.muted", {}, "Other keys") : h("code", {}, usage.prefix),
-    where(usage),
-    ...figures(usage),
-  ]);
+  const others = () => h("span.muted", {}, "Other keys");
+  const byPrefix = prefixes.map((usage) => [usage.prefix === null ? others() : link(usage.prefix, [...path, usage]), where(usage), ...figures(usage)]);
+  const byPattern = survey.patterns.map((usage) => [usage.prefix === null ? others() : h("code", {}, usage.prefix), ...figures(usage)]);
   const byKey = largest.map((key) => [h("code", {}, key.name), where(key), key.kind, h("b", {}, bytes(key.bytes))]);
   const progress = is_complete ? `${plural(scanned, "key")} scanned` : `Estimated from ${count(scanned)} of ${count(keys)} keys so far`;
   const omitted = survey.omitted_prefixes > 0 && h("small.muted", {}, `${survey.omitted_prefixes} smaller ones are not shown`);
-  const noQueue = `No queue of Celery, RQ, Sidekiq or BullMQ was found${is_complete ? "" : " so far"}.`;
+  const noQueue = `No queue of Celery, RQ, Sidekiq or BullMQ, and no stream group, was found${is_complete ? "" : " so far"}.`;
   const panels = [
-    panel(
+    !opened && panel(
       "Queues",
       [],
       queues.length ? table(["Queue", "Library", "Database", "Waiting", "Growth", "Last minute"], queues) : h("p.muted", {}, noQueue),
@@ -86,7 +139,9 @@ export function dataPage(state, survey) {
       h(
         "div.stack",
         {},
-        panel("Memory by database", [], table(["Database", "Keys", "Memory", "Share"], byDatabase)),
+        opened
+          ? panel("Memory by pattern", [], table(["Pattern", "Keys", "Memory", "Share"], byPattern))
+          : panel("Memory by database", [], table(["Database", "Keys", "Memory", "Share"], byDatabase)),
         panel("Memory by prefix", [omitted], table(["Prefix", "Database", "Keys", "Memory", "Share"], byPrefix)),
       ),
       panel(`Largest keys${is_complete ? "" : " so far"}`, [], table(["Key", "Database", "Type", "Memory"], byKey)),
@@ -94,6 +149,7 @@ export function dataPage(state, survey) {
   ];
   return [
     h("header", {}, title, h("span.muted", {}, progress)),
+    trail,
     ...errorBanners(state, errors),
     refused > 0 && h("p.banner.warn", {}, `${plural(refused, "key")} that this user may not read ${refused === 1 ? "is" : "are"} left out.`),
     survey.is_truncated && h("p.banner.warn", {}, "The console has reached its limit of databases. Some are not scanned."),

@@ -100,3 +100,7 @@ export function table(columns, rows) {
 /** @param {[string, Child][]} pairs Those without a value are left out. */
 export const facts = (pairs) =>
   h("dl.facts", {}, pairs.map(([name, value]) => value && h("div", {}, h("dt", {}, name), h("dd", {}, value))));
+
+/** @param {number} share From 0 to 1. */
+export const bar = (share) =>
+  h("svg.bar", { viewBox: "0 0 1 1", preserveAspectRatio: "none", "aria-hidden": true }, h("rect", { width: share, height: 1 }));

@@ -3,9 +3,10 @@
 import { closeDialog } from "./actions.js";
 import { LoginNeeded, call, logIn, logOut, messageOf } from "./api.js";
 import { loadCharts } from "./charts.js";
-import { dataPage } from "./data.js";
+import { dataPage, loadData } from "./data.js";
 import { badge, byId, h, render, say } from "./dom.js";
 import { failoverPage } from "./failovers.js";
+import { hotKeysPage, loadHotKeys } from "./hotkeys.js";
 import { health, overview } from "./overview.js";
 import { doctorPage, slowLogPage } from "./reports.js";
 import { settingsPage } from "./settings.js";
@@ -18,8 +19,6 @@ let state;
 let failovers = [];
 /** @type {import("./reports.js").SlowLog | undefined} */
 let slowLog;
-/** @type {import("./data.js").Survey | undefined} */
-let survey;
 let problem = "";
 
 /**
@@ -29,7 +28,8 @@ let problem = "";
 const PAGES = [
   { hash: "#overview", title: "Overview", load: loadCharts, content: (state) => overview(state, failovers, draw) },
   { hash: "#failovers", title: "Failovers", content: (state) => failoverPage(state, failovers) },
-  { hash: "#data", title: "Data", load: async () => (survey = await call("data", {})), content: (state) => dataPage(state, survey) },
+  { hash: "#data", title: "Data", load: loadData, content: (state) => dataPage(state, draw) },
+  { hash: "#hotkeys", title: "Hot keys", load: loadHotKeys, content: (state) => hotKeysPage(state, draw) },
   { hash: "#settings", title: "Settings", content: (state) => settingsPage(state, draw) },
   { hash: "#slowlog", title: "Slow log", load: async () => (slowLog = await call("slowlog")), content: (state) => slowLogPage(state, slowLog) },
   { hash: "#doctor", title: "Doctor", content: () => doctorPage(draw) },

@@ -57,8 +57,8 @@ pub trait Source: Send + Sync {
     /// Decides whether a request may read the metrics.
     fn authorize(&self, peer: Peer, login: Option<&Login>) -> Result<(), Denial>;
 
-    /// Adds the current samples.
-    fn metrics(&self, out: &mut Metrics);
+    /// Adds the current samples. They name only keys that `user`, whose login was authorized, may read.
+    fn metrics(&self, user: &[u8], out: &mut Metrics);
 
     /// What `/readyz` would answer, if this kind of process exports that.
     fn is_ready(&self) -> Option<bool> {
@@ -141,7 +141,7 @@ async fn metrics(
     let scrape = endpoint.scrapes.run(move || {
         source.authorize(peer, login.as_ref())?;
         let mut metrics = Metrics::default();
-        source.metrics(&mut metrics);
+        source.metrics(login.as_ref().map_or(b"default", |login| &login.user), &mut metrics);
         if let Some(is_ready) = source.is_ready() {
             metrics.flag("redoubt_ready", "Whether /readyz succeeds.", &[], is_ready);
         }

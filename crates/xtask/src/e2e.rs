@@ -208,6 +208,7 @@ pub fn install_tools() -> Result<()> {
         ("haproxy", "haproxy"),
         ("lz4", "lz4"),
         ("curl", "curl"),
+        ("sidekiq", "ruby-sidekiq"),
         ("tclsh", "tcl"),
         ("promtool", "prometheus"),
         ("chromium", "chromium"),

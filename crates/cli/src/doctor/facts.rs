@@ -21,8 +21,8 @@ pub struct NodeFacts {
     pub clock_ahead_ms: i64,
     /// What a migration to Redoubt would not carry over.
     pub unsupported: super::migration::Unsupported,
-    /// Job queues that it may evict.
-    pub queues: super::queues::EvictableQueues,
+    /// Job queues that it may evict, and what they have left behind.
+    pub queues: super::queues::QueueFacts,
     /// Its users and shared directives.
     pub settings: super::settings::Settings,
     /// Its CLUSTER NODES.

@@ -39,7 +39,7 @@ pub(crate) struct Options {
     /// Sentinels, data nodes or any port of a machine, as HOST:PORT [default: 127.0.0.1:26379]
     #[arg(value_name = "ADDRESS")]
     addresses: Vec<Address>,
-    /// How many keys of each Redis or Valkey master to check for types that Redoubt cannot load, and of each evictable database for job queues; 0 checks all
+    /// How many keys of each Redis or Valkey master to check for types that Redoubt cannot load, and of each database for job queues and their leftovers; 0 checks all
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     scan_keys: u64,
     /// Instead, list what the applications use that `redoubt node --shards` lacks

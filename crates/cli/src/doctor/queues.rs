@@ -1,91 +1,173 @@
-//! Finds job queues in databases whose keys a master may evict, or a replica once it is promoted.
+//! Finds job queues that a node may evict, and reply lists that Celery has left behind.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use queues::remote::{Connection, Pass, Refused, Remote};
+use queues::{Detector, Library, REPLY_LIST_PATTERN};
 use resp::Value;
-use topology::{Address, Failure, Link, text};
+use topology::{Address, Failure, Link, items, text};
 
 use super::facts::{Finding, Grade, NodeFacts};
 
-/// The library that has written a key, by its default names.
-fn library(key: &[u8]) -> Option<&'static str> {
-    let has = |prefix: &str| key.starts_with(prefix.as_bytes());
-    Some(match key {
-        _ if has("_kombu.binding.") || has("celery-task-meta-") || key == b"celery" => "Celery",
-        _ if has("bull:") && key.ends_with(b":meta") => "BullMQ",
-        b"rq:queues" => "RQ",
-        b"queue:default" | b"stat:processed" => "Sidekiq",
-        _ => return None,
-    })
+const STEP_KEYS: usize = 1000;
+/// A reply list that is in use is empty again long before this.
+const REPLY_WAIT: Duration = Duration::from_millis(500);
+/// Per database, so many of them are looked at again.
+const REPLIES_CHECKED: usize = 100;
+
+/// What one node's keys show.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueueFacts {
+    /// By evictable database and library. It is a risk if a default name proves that the keys are the library's.
+    evictable: BTreeMap<(u32, Library), Grade>,
+    /// The number of orphaned reply lists, by database.
+    orphans: BTreeMap<u32, usize>,
 }
 
-/// The evictable databases that hold queues, each with the library.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EvictableQueues(BTreeSet<(u32, &'static str)>);
+struct Asker<'a>(&'a mut Link);
 
-/// Reads about `keys_max` key names of each evictable database; 0 reads all.
-pub fn inspect(link: &mut Link, node: &NodeFacts, keys_max: u64) -> EvictableQueues {
-    let mut found = EvictableQueues::default();
+impl Connection for Asker<'_> {
+    type Error = Failure;
+
+    fn all(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Value>, Failure> {
+        self.0.pipeline(commands)
+    }
+
+    fn check(reply: Value) -> Result<Value, Failure> {
+        Failure::check(reply)
+    }
+}
+
+/// Which of a node's databases may lose keys at `maxmemory`.
+fn evicts(node: &NodeFacts, db: u32) -> bool {
     // With `eviction-databases`, the usual field speaks of this connection's database alone.
     let policy = [node.field("eviction_policy"), node.field("maxmemory_policy")];
-    let evicts =
-        policy.iter().find(|name| !name.is_empty()).is_some_and(|name| *name != "noeviction");
-    if !evicts || matches!(node.field("maxmemory"), "" | "0") {
-        return found;
-    }
     let listed = node.field("eviction_databases");
-    let is_evictable =
-        |db: u32| listed.is_empty() || listed.split(',').any(|n| n.parse() == Ok(db));
+    policy.iter().find(|name| !name.is_empty()).is_some_and(|name| *name != "noeviction")
+        && !matches!(node.field("maxmemory"), "" | "0")
+        && (listed.is_empty() || listed.split(',').any(|n| n.parse() == Ok(db)))
+}
+
+/// Reads about `keys_max` key names of each database; 0 reads all.
+pub fn inspect(link: &mut Link, node: &NodeFacts, keys_max: u64) -> QueueFacts {
+    let mut facts = QueueFacts::default();
     let is_cluster = node.field("cluster_enabled") == "1";
+    let has_limit = !matches!(node.field("maxmemory"), "" | "0");
+    let steps = if keys_max == 0 { u64::MAX } else { keys_max.div_ceil(STEP_KEYS as u64) };
     if node.info.has(topology::spread::INFO_FIELD) {
         _ = link.require(&topology::spread::WALK_EVERYTHING);
     }
     for db in node.info.0.0.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok()) {
-        let has_numbered = is_cluster && db == 0;
-        if has_numbered || is_evictable(db) {
+        let search = Search { node, db, is_cluster, steps };
+        let may_evict = evicts(node, db) || (is_cluster && db == 0 && has_limit);
+        if (may_evict || node.is_master()) && link.require(&["SELECT", &db.to_string()]).is_ok() {
             // A user who may not scan gets the other findings.
-            _ = scan(link, db, keys_max, |key| {
-                let (number, key) =
-                    if has_numbered { keyspace::split_numbered(key) } else { (0, key) };
-                let db = db + u32::from(number);
-                found.0.extend(library(key).filter(|_| is_evictable(db)).map(|name| (db, name)));
-            });
+            if may_evict {
+                _ = search.evictable(&mut Asker(link), &mut facts);
+            }
+            if node.is_master() {
+                _ = search.orphans(&mut Asker(link), &mut facts);
+            }
         }
     }
-    found
+    facts
 }
 
-fn scan(
-    link: &mut Link,
+/// A search of the selected database.
+struct Search<'a> {
+    node: &'a NodeFacts,
     db: u32,
-    keys_max: u64,
-    mut see: impl FnMut(&[u8]),
-) -> Result<(), Failure> {
-    link.require(&["SELECT", &db.to_string()])?;
-    let (mut cursor, mut seen) = ("0".to_owned(), 0);
-    loop {
-        let page = link.require(&["SCAN", &cursor, "COUNT", "1000"])?;
-        let Some([next, keys]) = page.as_array() else { return Ok(()) };
-        let keys = keys.as_array().unwrap_or_default();
-        keys.iter().filter_map(Value::as_bytes).for_each(&mut see);
-        (cursor, seen) = (text(next), seen + keys.len() as u64);
-        if cursor == "0" || (1..=seen).contains(&keys_max) {
-            return Ok(());
+    is_cluster: bool,
+    steps: u64,
+}
+
+impl Search<'_> {
+    /// A stored key's database and name, as clients see them.
+    fn locate<'k>(&self, stored: &'k [u8]) -> (u32, &'k [u8]) {
+        let has_numbered = self.is_cluster && self.db == 0;
+        let (number, key) =
+            if has_numbered { keyspace::split_numbered(stored) } else { (0, stored) };
+        (self.db + u32::from(number), key)
+    }
+
+    fn evictable(&self, asker: &mut Asker<'_>, facts: &mut QueueFacts) -> Result<(), Failure> {
+        let (mut detector, mut pass) = (Detector::new(self.is_cluster), Pass::new(self.db));
+        let patterns = asker.0.client.call(&["CONFIG", "GET", "queue-keys"])?;
+        detector
+            .set_patterns(items(&patterns).get(1).map(text).unwrap_or_default().split_whitespace());
+        let mut store = Remote { connection: asker, refused: &mut Refused::default() };
+        let mut note = |db, library, grade: Grade| {
+            if evicts(self.node, db) {
+                let known = facts.evictable.entry((db, library)).or_insert(grade);
+                *known = grade.max(*known);
+            }
+        };
+        for _ in 0..self.steps {
+            for stored in pass.step(&mut detector, &mut store, STEP_KEYS)? {
+                let (db, key) = self.locate(&stored);
+                queues::written_by(key)
+                    .into_iter()
+                    .for_each(|library| note(db, library, Grade::Risk));
+            }
+            if pass.has_ended() {
+                break;
+            }
         }
+        detector.queues().for_each(|queue| note(queue.db(), queue.library, Grade::Advice));
+        Ok(())
+    }
+
+    fn orphans(&self, asker: &mut Asker<'_>, facts: &mut QueueFacts) -> Result<(), Failure> {
+        let (mut cursor, mut found) = (0, BTreeMap::<u32, BTreeSet<Vec<u8>>>::new());
+        for _ in 0..self.steps {
+            let names = asker.scan(
+                &mut cursor,
+                &["MATCH", REPLY_LIST_PATTERN, "COUNT", &STEP_KEYS.to_string()],
+            )?;
+            for stored in names.into_iter().filter(|name| queues::is_reply_list(name)) {
+                found.entry(self.locate(&stored).0).or_default().insert(stored);
+            }
+            if cursor == 0 {
+                break;
+            }
+        }
+        if !found.is_empty() {
+            std::thread::sleep(REPLY_WAIT);
+        }
+        for (db, names) in found {
+            let commands = names.iter().take(REPLIES_CHECKED).map(|name| vec![&b"PTTL"[..], name]);
+            let ttls = asker.all(&commands.collect::<Vec<_>>())?;
+            let lasting = ttls.iter().filter(|ttl| ttl.as_i64() == Some(-1)).count();
+            if lasting > 0 {
+                facts.orphans.insert(db, names.len() - (ttls.len() - lasting));
+            }
+        }
+        Ok(())
     }
 }
 
-impl EvictableQueues {
+impl QueueFacts {
     /// The findings for the node at `addr`.
     pub fn findings(&self, addr: &Address) -> Vec<Finding> {
-        let finding = |(db, library): &(u32, &str)| Finding {
-            grade: Grade::Risk,
+        let evictable = self.evictable.iter().map(|((db, library), &grade)| Finding {
+            grade,
             text: format!(
-                "The node at {addr} has {library} keys in database {db}, where they may be evicted at maxmemory: jobs or \
+                "The node at {addr} has {} keys in database {db}, where they may be evicted at maxmemory: jobs or \
                  their results would be lost. Keep the cache in another database, and list only that one in Redoubt's \
-                 `eviction-databases`; or set `maxmemory-policy noeviction`."
+                 `eviction-databases`; or set `maxmemory-policy noeviction`.",
+                if *library == Library::Other { "queue" } else { library.title() }
             ),
-        };
-        self.0.iter().map(finding).collect()
+        });
+        let orphans = self.orphans.iter().map(|(db, &count)| Finding {
+            grade: Grade::Advice,
+            text: format!(
+                "The node at {addr} has {count} orphaned Celery reply list{} ({REPLY_LIST_PATTERN}) in database {db}. A `celery \
+                 inspect` or `celery control` that is killed, as by a probe's timeout, leaves one, and it never expires. Give the \
+                 probe more time, and delete the lists: see \"Orphaned reply lists\" in the manual's page on job queues.",
+                if count == 1 { "" } else { "s" }
+            ),
+        });
+        evictable.chain(orphans).collect()
     }
 }

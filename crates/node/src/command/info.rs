@@ -46,6 +46,13 @@ fn text(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> String {
     if sentinel.is_none() && asked("keysizes") {
         status.sections.push(("Keysizes", crate::status::keysizes(cx)));
     }
+    if sentinel.is_none() && asked("hotkeys") {
+        let mut fields = resp::info::Fields::default();
+        if let Some(measured) = &*node.hot_keys.at(super::hot_keys::moment(node.host())) {
+            fields.add("hotkeys-tracking-active", measured.ended.is_none());
+        }
+        status.sections.push(("Hotkeys", fields));
+    }
     let texts = status.sections.iter().map(|(name, fields)| format!("# {name}\r\n{fields}"));
     let Some(sentinel) = sentinel else { return texts.collect::<Vec<_>>().join("\r\n") };
     let names: Vec<_> = status.sections.iter().map(|(name, _)| name.to_ascii_lowercase()).collect();

@@ -8,6 +8,7 @@ pub mod command_cmd;
 pub mod connection;
 pub mod debug;
 pub mod functions;
+pub mod hot_keys;
 pub mod info;
 pub mod latency;
 pub mod memory;
@@ -41,6 +42,7 @@ pub const TABLES: &[&[&Command<NodeFn>]] = &[
     memory::TABLE,
     latency::TABLE,
     slowlog::TABLE,
+    hot_keys::TABLE,
     scripting::TABLE,
     functions::TABLE,
     about::TABLE,

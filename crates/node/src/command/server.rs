@@ -290,7 +290,9 @@ impl Node {
     pub(crate) fn put_config(&self, config: Config, names: &[&str]) {
         self.set_config(config);
         let (config, now) = (&self.settings.load().config, self.now().mono());
-        lock(&self.slowlog).entries.truncate(config.slowlog_max_len as usize);
+        for (kind, _) in crate::LogKind::ALL {
+            lock(&self.command_logs[kind as usize]).entries.truncate(kind.max_len(config));
+        }
         self.repl().master().set_options(now, crate::master_options(config));
         self.repl().link().set_options(crate::replica_options(config));
         self.ha().refresh_good_replicas(now);

@@ -1,11 +1,12 @@
-//! What is kept of a command that ran: statistics, SLOWLOG, latency, MONITOR.
+//! What is kept of a command that ran: statistics, SLOWLOG and COMMANDLOG, HOTKEYS, latency, MONITOR.
 
 use crate::block::WaitFor;
 use crate::connection::{BlockedOn, State, Waiting};
+use crate::hot_keys::Cost;
 use crate::registry::CommandRef;
 use crate::stats::bump;
-use crate::{Node, Now, Session, Worker, lock};
-use commands::{CommandError, Flags};
+use crate::{LogKind, Node, Now, Session, Worker, lock};
+use commands::{CommandError, Flags, KeyFlags, keys_of};
 use resp::Args;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -32,7 +33,7 @@ impl Node {
         Some(Timing { start_us: self.host.mono_us(), stands_for })
     }
 
-    /// Statistics, SLOWLOG and the latency monitor. Moves the worker's clock on.
+    /// Statistics, the logs of commands and the latency monitor. Moves the worker's clock on.
     pub(super) fn account(
         &self,
         worker: &mut Worker,
@@ -40,7 +41,7 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
         start_us: u64,
-        failed: bool,
+        (failed, reply_bytes): (bool, usize),
     ) {
         let now = worker.now.moved_to(self.host.mono_us());
         worker.now = now;
@@ -65,11 +66,13 @@ impl Node {
                 count_call(worker, command, usec, failed);
             }
         }
-        let config = &worker.settings.config;
-        let is_over = !matches!(session.blocked_on(), Some(BlockedOn::Keys(_)));
-        if is_over && is_slow(config, command, usec) {
-            self.log_slow_of(session, config, command, args, (usec, now));
+        if !matches!(session.blocked_on(), Some(BlockedOn::Keys(_))) {
+            self.log_if_notable(worker, session, command, args, (usec, reply_bytes));
+            if self.hot_keys.is_running() {
+                self.charge_keys(worker, command, args, (usec, reply_bytes));
+            }
         }
+        let config = &worker.settings.config;
         if config.latency_monitor_threshold > 0 {
             let event =
                 if command.spec.flags.contains(Flags::FAST) { "fast-command" } else { "command" };
@@ -96,29 +99,68 @@ impl Node {
         }
         bump(&session.info.commands, 1);
         count_call(worker, command, usec, answer.first() == Some(&b'-'));
-        let config = &worker.settings.config;
-        if is_slow(config, command, usec)
-            && let BlockedOn::Keys(blocked) = on
+        if let BlockedOn::Keys(blocked) = on
             && let WaitFor::Keys { args, .. } = &blocked.what
         {
-            self.log_slow_of(session, config, command, &args.as_args(), (usec, worker.now));
+            let (args, took) = (args.as_args(), (usec, answer.len()));
+            self.log_if_notable(worker, session, command, &args, took);
+            let has_timed_out = matches!(answer, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
+            if self.hot_keys.is_running() && !has_timed_out {
+                self.charge_keys(worker, command, &args, took);
+            }
+        }
+    }
+
+    /// Adds a command that has ended to each log whose threshold it reaches.
+    #[inline]
+    fn log_if_notable(
+        &self,
+        worker: &Worker,
+        session: &Session,
+        command: CommandRef,
+        args: &Args<'_>,
+        (usec, reply_bytes): (u64, usize),
+    ) {
+        let config = &worker.settings.config;
+        let log = |kind, amount| self.log_for(worker, session, command, args, (kind, amount), usec);
+        if is_slow(config, command, usec) {
+            log(LogKind::Slow, usec);
+        }
+        // As a size, -1 is never reached.
+        if let Some(bytes) = args.encoded_len_from(config.commandlog_request_larger_than as usize) {
+            log(LogKind::LargeRequest, bytes as u64);
+        }
+        if reply_bytes >= config.commandlog_reply_larger_than as usize {
+            log(LogKind::LargeReply, reply_bytes as u64);
         }
     }
 
     #[cold]
-    fn log_slow_of(
+    fn log_for(
         &self,
+        worker: &Worker,
         session: &Session,
-        config: &config::Config,
         command: CommandRef,
         args: &Args<'_>,
-        took: (u64, Now),
+        (kind, amount): (LogKind, u64),
+        usec: u64,
     ) {
+        // A master's stream and the machines' own messages are no client's requests.
+        let is_internal = session.info.master.load(Relaxed)
+            || session.importing
+            || self.access.is_member(session.user.name());
+        let is_skipped = command.spec.flags.contains(Flags::SKIP_SLOWLOG);
+        if kind != LogKind::Slow && (is_internal || is_skipped) {
+            return;
+        }
         let name = lock(&session.info.names).name.clone();
-        self.log_slow(config, command, args, took, (&session.info.addr, &name));
+        let (max, shown) =
+            (kind.max_len(&worker.settings.config), redacted(command, args).into_iter());
+        let mut log = lock(&self.command_logs[kind as usize]);
+        log.add(max, started(worker.now, usec), amount, shown, &session.info.addr, &name);
     }
 
-    /// A line for SLOWLOG: a command that took so long and ended now, of a client with this address and name.
+    /// A line for SLOWLOG: a script's command that took so long and ended now.
     #[cold]
     pub(crate) fn log_slow(
         &self,
@@ -126,12 +168,31 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
         (usec, now): (u64, Now),
-        (addr, name): (&str, &str),
     ) {
-        let started = now.unix().secs() - (usec / 1_000_000) as i64;
-        let shown = redacted(command, args).into_iter();
-        let max = config.slowlog_max_len as usize;
-        lock(&self.slowlog).add(max, started, usec, shown, addr, name);
+        let (max, shown) = (LogKind::Slow.max_len(config), redacted(command, args).into_iter());
+        lock(&self.command_logs[LogKind::Slow as usize]).add(
+            max,
+            started(now, usec),
+            usec,
+            shown,
+            "?:0",
+            "",
+        );
+    }
+
+    #[cold]
+    fn charge_keys(
+        &self,
+        worker: &mut Worker,
+        command: CommandRef,
+        args: &Args<'_>,
+        (usec, reply_bytes): (u64, usize),
+    ) {
+        let found = keys_of(command.spec, args).unwrap_or_default();
+        let found = found.iter().filter(|(_, flags)| !flags.contains(KeyFlags::NOT_KEY));
+        let keys: smallvec::SmallVec<[&[u8]; 4]> = found.map(|&(at, _)| args.at(at)).collect();
+        let cost = Cost { usec, bytes: (args.encoded_len() + reply_bytes) as u64 };
+        self.hot_keys.note(&keys, cost, worker.rng.next_u64());
     }
 
     pub(super) fn tell_monitors(
@@ -194,6 +255,11 @@ impl Node {
         let is_internal = self.access.is_member(user) || (is_setup && self.access.is_machine());
         self.monitors.send(self, &line, is_internal);
     }
+}
+
+/// The Unix second in which a command began.
+fn started(now: Now, usec: u64) -> i64 {
+    now.unix().secs() - (usec / 1_000_000) as i64
 }
 
 fn count_call(worker: &Worker, command: CommandRef, usec: u64, failed: bool) {

@@ -87,7 +87,14 @@ impl Node {
             // It may have been in every stripe.
             worker.needs.read = worker.needs.read.max(self.log.file_position());
         }
-        self.account(worker, session, command, args, half.start_us, result.is_err());
+        self.account(
+            worker,
+            session,
+            command,
+            args,
+            half.start_us,
+            (result.is_err(), reply.since(mark).len()),
+        );
         Next::Continue
     }
 }

@@ -151,7 +151,14 @@ impl Node {
                     }
                 }
             }
-            self.account(worker, session, command, &args, start_us, failed);
+            self.account(
+                worker,
+                session,
+                command,
+                &args,
+                start_us,
+                (failed, reply.since(mark).len()),
+            );
         }
         if let Some(permit) = permit {
             let (numbering, reply) =

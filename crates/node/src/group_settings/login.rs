@@ -41,7 +41,8 @@ fn has_data(command: CommandRef, args: &Args<'_>) -> bool {
         "publish" => !is_sentinels(args.at(1)),
         "subscribe" => !args.iter().skip(1).all(is_sentinels),
         "unsubscribe" | "script|kill" => false,
-        "monitor" | "debug" | "slowlog|get" | "client|tracking" => true,
+        "monitor" | "debug" | "client|tracking" => true,
+        "slowlog|get" | "commandlog|get" | "hotkeys|get" => true,
         _ => {
             spec.flags.intersects(Flags::WRITE | Flags::READONLY | Flags::MAY_REPLICATE)
                 || matches!(spec.group, Group::Pubsub | Group::Scripting)

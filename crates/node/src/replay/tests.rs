@@ -47,16 +47,28 @@ impl Group {
 
 /// A replica with an AOF that has applied `stream`, in pieces of this size.
 fn replica_of(stream: &[u8], piece: usize) -> Kit {
-    let mut kit = Kit::default();
+    let (kit, failure) = apply(Kit::default(), stream, piece);
+    assert_eq!(failure, None);
+    kit
+}
+
+/// The same on any node, and why the stream has stopped.
+fn apply(mut kit: Kit, stream: &[u8], piece: usize) -> (Kit, Option<String>) {
     kit.node.log.open_file();
     kit.node.log.follow();
     kit.node.log.adopt(ReplId::parse(&[b'a'; 40]).unwrap(), 0, 0);
     kit.start_as_replica();
     let mut applier = StreamApplier::new(&kit.node, String::new(), 0, 0, 0);
     stream.chunks(piece).for_each(|it| applier.feed(&kit.node, &mut kit.worker, it).unwrap());
-    assert!(applier.failure().is_none());
+    let failure = applier.failure().map(|it| it.reason.clone());
     applier.close(&kit.node, &mut kit.worker);
-    kit
+    (kit, failure)
+}
+
+fn file_of(kit: &Kit) -> String {
+    let mut batch = FileBatch::default();
+    kit.node.log.take_file(&mut batch, Vec::new(), true);
+    readable(&batch.pieces.iter().flat_map(|it| it.to_vec()).collect::<Vec<_>>())
 }
 
 fn field(kit: &Kit, name: &str) -> u64 {
@@ -121,10 +133,58 @@ fn every_prefix_of_the_stream_has_a_reply_exactly_for_each_effect() {
     }
     let replica = replica_of(&stream, 1000);
     assert_eq!(replica.node.log.offset(), stream.len() as u64);
-    let mut batch = FileBatch::default();
-    replica.node.log.take_file(&mut batch, Vec::new(), true);
-    let file = readable(&batch.pieces.iter().flat_map(|it| it.to_vec()).collect::<Vec<_>>());
+    let file = file_of(&replica);
     assert!(file.matches("incr").count() == 3 && !file.contains("PING"), "{file}");
+}
+
+/// A restart rebuilds each write at its offset from the file's notes.
+#[test]
+fn writes_that_are_applied_together_leave_the_same_file_as_one_by_one() {
+    let mut group = Group::new(|_| {});
+    group.master.line("router batch 1 0");
+    for number in 0..200 {
+        group.master.line(&format!(
+            "{} key{} {number}",
+            ["set", "append", "incrby"][number % 3],
+            number % 7
+        ));
+        if number % 90 == 89 {
+            group.master.line("mset a 1 b 2");
+        }
+    }
+    let stream = group.stream();
+    let [together, alone] = [stream.len(), usize::MAX].map(|piece| {
+        let mut kit = Kit::default();
+        kit.node.log.expect_backup();
+        // A monitor makes each write take the usual path.
+        if piece == usize::MAX {
+            let mut monitor = kit.connect();
+            kit.line_of(&mut monitor, "monitor");
+        }
+        let (mut kit, failure) = apply(kit, &stream, piece);
+        assert_eq!((failure, kit.node.log.offset()), (None, stream.len() as u64));
+        (
+            file_of(&kit),
+            kit.line("mget key0 key1 key2 key3 key4 key5 key6"),
+            promote_and_resume(kit, 0).0,
+        )
+    });
+    assert!(together.0.matches("#+~ ").count() > 150, "{}", together.0);
+    assert_eq!(together, alone);
+}
+
+#[test]
+fn a_write_that_fails_on_a_replica_stops_the_stream_after_the_writes_before_it() {
+    let mut group = Group::new(|_| {});
+    group.master.check(&[("router batch 1 0", ""), ("incr n", ":1"), ("incr n", ":2")]);
+    let good = group.master.node.log.offset();
+    group.master.check(&[("incr text", ":1"), ("incr n", ":3")]);
+    let mut replica = Kit::default();
+    replica.line("set text word");
+    let (mut replica, failure) = apply(replica, &group.stream(), 10_000);
+    assert!(failure.is_some_and(|it| it.contains("not an integer")));
+    assert_eq!((replica.node.log.offset(), replica.line("get n")), (good, "$1 2".into()));
+    assert!(promote_and_resume(replica, 0).0.starts_with("*2 "));
 }
 
 /// A batch of the replica may end at any of a write's four commands.

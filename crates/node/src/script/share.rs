@@ -218,7 +218,7 @@ impl ScriptHost<'_, '_> {
     /// Source: redis 7.0 `networking.c:getClientPeerId`: what scripts run as has no address.
     fn log_slow(&self, command: CommandRef, args: &Args<'_>, usec: u64, now: Now) {
         let config = &self.worker.settings.config;
-        self.node.log_slow(config, command, args, (usec, now), ("?:0", ""));
+        self.node.log_slow(config, command, args, (usec, now));
     }
 
     /// A line for the log, which waits as long as the run may come to nothing.

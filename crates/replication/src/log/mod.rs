@@ -112,7 +112,7 @@ pub struct LogStats {
     pub extension: u64,
     /// The extension is for a replica, and not only for the archive.
     pub awaits_replica: bool,
-    /// The bytes that the archive lacks, if this log has them all.
+    /// The bytes that the archive lacks, if this log has kept them all. A replica counts from its full sync at the earliest.
     pub unarchived: Option<u64>,
     /// `repl_backlog_first_byte_offset`: 1-based, 0 without a backlog.
     pub first_byte_offset: u64,
@@ -355,6 +355,24 @@ impl Log {
         let mark = Mark::of_command(bytes);
         mark.inspect(|mark| _ = self.marks.note(&mut inner, *mark));
         inner.copy(large.as_deref().unwrap_or(bytes), large.as_ref(), selected_db, applied);
+        self.finish_append(inner);
+    }
+
+    /// As [`Log::append_applied`] for each of several small writes, under one hold of the lock. Each comes with the place in its bytes
+    /// of the command for the file.
+    pub fn append_writes<'a>(
+        &self,
+        db: u32,
+        tenure: u64,
+        writes: impl Iterator<Item = (&'a [u8], std::ops::Range<usize>)>,
+    ) {
+        let mut inner = self.lock();
+        if !inner.following || !inner.active || self.tenure() != tenure {
+            return;
+        }
+        for (bytes, place) in writes {
+            inner.copy(bytes, None, db, &[AppliedPart { db, db_after: db, place }]);
+        }
         self.finish_append(inner);
     }
 

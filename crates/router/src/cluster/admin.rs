@@ -15,7 +15,7 @@ const ENTRIES: usize = 10;
 
 pub struct Merger {
     combine: Combine,
-    /// The command's only argument after its subcommand.
+    /// The command's only argument after its subcommand, or the count of COMMANDLOG GET.
     argument: Option<Vec<u8>>,
 }
 
@@ -48,7 +48,10 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Option<Plan
         parts,
         merge: Merge::Admin(Merger {
             combine,
-            argument: (args.len() == 3).then(|| args[2].to_vec()),
+            argument: args
+                .get(2)
+                .filter(|_| args.len() == 3 || args.is(0, "commandlog"))
+                .map(Vec::from),
         }),
     })
 }
@@ -64,7 +67,7 @@ fn integer_at(entry: &[u8], at: usize) -> Option<i64> {
     frame::integer(frame::elements(entry).nth(at)?)
 }
 
-fn pairs(map: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+pub(super) fn pairs(map: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut elements = frame::elements(map);
     std::iter::from_fn(move || elements.next().zip(elements.next()))
 }
@@ -117,6 +120,11 @@ impl Merger {
             }
             Combine::Events => latest_events(entries)?,
             Combine::Histograms => histograms(replies)?,
+            Combine::Any => {
+                replies.iter().find(|it| !frame::is_null(it)).unwrap_or(&replies[0]).clone()
+            }
+            Combine::Hottest if entries.is_empty() => replies[0].clone(),
+            Combine::Hottest => super::hot_keys::merge(&entries)?,
         })
     }
 }

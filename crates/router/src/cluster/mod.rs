@@ -6,6 +6,7 @@
 pub mod admin;
 mod global;
 pub mod guard;
+mod hot_keys;
 mod info;
 mod merge;
 mod scan;

@@ -231,9 +231,18 @@ impl Client {
     fn read_nodes(&mut self, cx: &Context, shared: &mut Shared) {
         for at in (0..self.nodes.len()).rev() {
             while self.can_read_node(at) {
-                let (input, most) =
-                    (&mut self.session.links[at].input, read_limit(cx.settings.reply_bytes_max));
-                match self.nodes[at].1.read(input, &mut shared.scratch, most) {
+                let Client { nodes, session, socket, .. } = self;
+                let (node, most) = (&mut nodes[at].1, read_limit(cx.settings.reply_bytes_max));
+                let pass_on = |reply: &stdx::Spliced| {
+                    session.receive_shared(cx, at, reply, |output, more| {
+                        socket.write_with(output, more)
+                    });
+                };
+                let read = match node.read_shared(most, pass_on) {
+                    true => Ok(0),
+                    false => node.read(&mut session.links[at].input, &mut shared.scratch, most),
+                };
+                match read {
                     Ok(0) => {}
                     Ok(_) => self.session.receive(cx, at),
                     Err(error) => {

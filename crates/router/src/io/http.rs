@@ -111,7 +111,7 @@ impl Source for Endpoint {
         verdict
     }
 
-    fn metrics(&self, out: &mut Metrics) {
+    fn metrics(&self, _: &[u8], out: &mut Metrics) {
         let (loops, health) = (&self.loops, self.steering.topology().health());
         let (is_up, has_source) = (health == Health::Up, health != Health::NoSource);
         for (name, help, value) in [

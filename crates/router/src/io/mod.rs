@@ -100,6 +100,7 @@ fn spawn_loops(parts: &Parts, inboxes: Vec<Inbox>, mut listeners: Listeners) -> 
         let (parts, running) = (parts.clone(), Arc::clone(&running));
         let listeners = std::mem::take(&mut listeners);
         runtime::spawn("router", move || {
+            os::sys::ask_for_slices_of(os::sys::SERVING_SLICE_US);
             if parts.options.is_embedded {
                 os::memory::stop_counting_thread();
             }

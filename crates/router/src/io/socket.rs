@@ -126,6 +126,26 @@ impl Socket {
         }
     }
 
+    /// See [`Channel::read_shared`].
+    #[inline]
+    pub fn read_shared(&mut self, most: usize, take: impl FnOnce(&stdx::Spliced)) -> bool {
+        let Stream::Channel(channel) = &mut self.stream else { return false };
+        let has_read = channel.read_shared(most, take);
+        self.is_readable &= !has_read || channel.has_more() || self.has_hung_up;
+        has_read
+    }
+
+    /// Writes `output` and then `more` in one system call, and leaves what the kernel does not take in `output`.
+    pub fn write_with(&mut self, output: &mut Buffer, more: &[&[u8]]) {
+        let is_plain =
+            matches!(self.stream, Stream::Tcp(_)) && self.is_writable && !self.has_output_ended;
+        let sent =
+            if is_plain { self.stream.write_slices(&[&[&output[..]], more].concat()) } else { 0 };
+        let own = sent.min(output.len());
+        output.consume(own);
+        stdx::extend_after(output.tail(), more, sent - own);
+    }
+
     /// Writes as much as the kernel takes. No byte that remains in `output` has been sent.
     pub fn write(&mut self, output: &mut Buffer) -> io::Result<()> {
         while self.is_writable

@@ -37,6 +37,43 @@ impl Session {
         self.links[at].input = input;
     }
 
+    /// Handles a reply that shares a string with the node's data. If that string is for the client as it is, `write` gets the output and
+    /// the slices that follow it, and has to append what it does not send.
+    pub fn receive_shared(
+        &mut self,
+        cx: &Context,
+        at: usize,
+        reply: &stdx::Spliced,
+        write: impl FnOnce(&mut Buffer, &[&[u8]]),
+    ) {
+        let (head, rest) = reply.bytes.split_at(reply.at);
+        let (line_end, tail) = rest.split_at(2);
+        let (body, len) = ([reply.body.slices(), vec![line_end]].concat(), reply.body_len + 2);
+        self.links[at].input.extend(head);
+        self.receive(cx, at);
+        let link = &self.links[at];
+        let is_next = !(self.is_tunnel
+            || self.is_closed
+            || link.is_streaming
+            || link.health == Health::Broken)
+            && link.input.first() == Some(&b'$')
+            && link.input.len() == link.scanned
+            && link.framer.lacks_only(len);
+        if is_next && self.is_direct(at, b'$') {
+            let link = &mut self.links[at];
+            self.output.move_from(&mut link.input, std::mem::take(&mut link.scanned));
+            write(&mut self.output, &body);
+            link.framer = frame::Framer::default();
+            link.lease.iter_mut().for_each(|lease| lease.received += len);
+            link.expected.pop_front();
+            self.answered(cx, at, self.queue.numbers().start);
+        } else {
+            stdx::extend_after(self.links[at].input.tail(), &body, 0);
+        }
+        self.links[at].input.extend(tail);
+        self.receive(cx, at);
+    }
+
     fn read_frames(
         &mut self,
         cx: &Context,

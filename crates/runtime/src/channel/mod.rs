@@ -33,7 +33,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use stdx::MonoMs;
+use stdx::{MonoMs, Spliced};
 use trunk::Core;
 
 /// The credit with which each direction of a channel starts, in bytes.
@@ -78,6 +78,8 @@ enum Side {
 /// The state of one end of a channel, which its peer's frames change.
 struct Endpoint {
     side: Side,
+    /// A reply from a node in this process. It comes before the inbox.
+    shared: Option<Spliced>,
     inbox: VecDeque<u8>,
     /// Bytes that were read, and that the peer has no new credit for yet.
     uncredited: usize,
@@ -102,6 +104,7 @@ impl Endpoint {
     fn shared(side: Side, input: Option<&Arc<Pool>>, output: &Arc<Pool>) -> SharedEndpoint {
         Arc::new(Mutex::new(Endpoint {
             side,
+            shared: None,
             inbox: VecDeque::new(),
             uncredited: 0,
             input_loan: input.map(Loan::new),
@@ -114,6 +117,20 @@ impl Endpoint {
             error: None,
             owner: None,
         }))
+    }
+
+    fn unread(&self) -> usize {
+        self.inbox.len() + self.shared.as_ref().map_or(0, Spliced::total)
+    }
+
+    /// Copies the shared reply to the front of the inbox.
+    #[cold]
+    fn unshare(&mut self) {
+        let _counting = Counting::begin();
+        if let Some(shared) = self.shared.take() {
+            let (first, second) = self.inbox.as_slices();
+            self.inbox = [shared.slices(), vec![first, second]].concat().concat().into();
+        }
     }
 
     /// False if the peer may not have so many bytes on their way.
@@ -227,7 +244,7 @@ impl Channel {
     /// In memory, either end frees what the other has allocated. Both must count it, or `used_memory` would drift.
     #[inline]
     fn count_memory(&self) -> Option<Counting> {
-        matches!(self.peer, Peer::Local(_)).then(Counting::begin)
+        self.is_in_memory().then(Counting::begin)
     }
 
     /// Makes the calling loop its owner. A loop must do that before it uses or drops a channel from another loop.
@@ -235,7 +252,7 @@ impl Channel {
         self.selector = Arc::clone(selector);
         let mut own = lock(&self.own);
         own.owner = Some((Arc::clone(selector), token));
-        if own.has_input_ended || !own.inbox.is_empty() {
+        if own.has_input_ended || own.unread() > 0 {
             own.notify(if own.is_closed { Ready::Closed } else { Ready::Read }, selector);
         }
     }
@@ -250,7 +267,7 @@ impl Channel {
 
     /// The same, but appends up to `most` bytes. An empty buffer may be replaced.
     pub fn read_to(&mut self, buffer: &mut Vec<u8>, most: usize) -> io::Result<usize> {
-        let is_local = matches!(self.peer, Peer::Local(_));
+        let is_local = self.is_in_memory();
         self.read_with(|inbox| {
             let count = inbox.len().min(most);
             if buffer.is_empty() && count == inbox.len() && count >= LARGE_BYTES {
@@ -274,6 +291,9 @@ impl Channel {
         take: impl FnOnce(&mut VecDeque<u8>) -> io::Result<usize>,
     ) -> io::Result<usize> {
         let mut own = lock(&self.own);
+        if own.shared.is_some() {
+            own.unshare();
+        }
         if own.inbox.is_empty() {
             self.has_more = false;
             let error = if own.has_input_ended { own.error } else { Some(ErrorKind::WouldBlock) };
@@ -341,6 +361,46 @@ impl Channel {
         true
     }
 
+    /// Whether its peer is in this process.
+    #[inline]
+    pub fn is_in_memory(&self) -> bool {
+        matches!(self.peer, Peer::Local(_))
+    }
+
+    /// Writes a reply without copying its string, or returns it. It needs credit, and counts as [undelivered](Channel::undelivered).
+    pub fn share(&mut self, reply: Spliced) -> Result<(), Spliced> {
+        let Peer::Local(other) = &self.peer else { return Err(reply) };
+        let credit = lock(&self.own).take_credit(reply.total());
+        let mut other = lock(other);
+        if credit < reply.total() || other.has_input_ended || other.is_closed || other.unread() > 0
+        {
+            drop(other);
+            lock(&self.own).return_credit(credit);
+            return Err(reply);
+        }
+        (other.shared, other.has_received) = (Some(reply), true);
+        other.notify(Ready::Read, &self.selector);
+        Ok(())
+    }
+
+    /// Lends such a reply to `take`, if one comes next and has at most `most` bytes. Otherwise a read copies it.
+    #[inline]
+    pub fn read_shared(&mut self, most: usize, take: impl FnOnce(&Spliced)) -> bool {
+        if !self.is_in_memory() {
+            return false;
+        }
+        let mut own = lock(&self.own);
+        let Some(reply) = own.shared.take_if(|it| it.total() <= most) else { return false };
+        self.has_more = own.has_input_ended || !own.inbox.is_empty();
+        let credit = std::mem::take(&mut own.uncredited) + reply.total();
+        drop(own);
+        self.send(Frame::Credit(credit as u32));
+        take(&reply);
+        let _counting = Counting::begin();
+        drop(reply);
+        true
+    }
+
     /// Whether a handshake has shown who its peer is.
     pub fn is_established(&self) -> bool {
         match &self.peer {
@@ -378,13 +438,19 @@ impl Channel {
 
     /// Bytes that have arrived and were not read.
     pub fn unread(&self) -> usize {
-        lock(&self.own).inbox.len()
+        lock(&self.own).unread()
     }
 
     /// The memory of what was written, and what a peer in this process has not read.
     pub fn undelivered(&self) -> usize {
         if let Peer::Local(other) = &self.peer {
-            Some(&lock(other).inbox).filter(|it| !it.is_empty()).map_or(0, VecDeque::capacity)
+            let other = lock(other);
+            other.unread()
+                + if other.inbox.is_empty() {
+                    0
+                } else {
+                    other.inbox.capacity() - other.inbox.len()
+                }
         } else {
             0
         }
@@ -405,7 +471,7 @@ impl Drop for Channel {
         let mut own = lock(&self.own);
         let is_peer_gone = own.is_closed && own.error.is_none();
         (own.inbox, own.owner, own.is_closed) = (VecDeque::new(), None, true);
-        own.input_loan = None;
+        (own.input_loan, own.shared) = (None, None);
         drop(own);
         if let Peer::Remote(trunk, id) = &self.peer {
             trunk.forget(*id);

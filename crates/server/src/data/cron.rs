@@ -122,6 +122,8 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         if round.is_multiple_of(4) {
             node.sample_rates();
             node.limit_pushes();
+            node.check_hot_keys();
+            node.search_queues();
             if is_active || round.is_multiple_of(40) || node.keyspace().taken().next().is_some() {
                 rehash(node, round as usize / 4);
                 has_ttls = node.had_ttls();

@@ -412,7 +412,10 @@ impl Startup {
                 worker,
                 stream_db,
             )?;
-            move || driver.run()
+            move || {
+                sys::ask_for_slices_of(sys::SERVING_SLICE_US);
+                driver.run()
+            }
         })?;
         node.ha().role_input(role::Input::Loaded { has_keys: node.keyspace().key_count() > 0 });
         node.persistence().end_loading();

@@ -34,7 +34,7 @@ pub fn probe(node: &Node, probe: Probe) -> Result<(), String> {
     }
 }
 
-pub fn metrics(node: &Node, out: &mut Metrics) {
+pub fn metrics(node: &Node, user: &[u8], out: &mut Metrics) {
     let is_busy = node.has_busy_script();
     let status = node.status(|section| !is_busy || WITHOUT_STRIPES.contains(&section));
     let (shard, cluster_info) = node.cluster_summary().unzip();
@@ -72,6 +72,8 @@ pub fn metrics(node: &Node, out: &mut Metrics) {
         out.counter("redoubt_role_changes_total", help, &[("change", change)], count);
     }
     latencies(node, out);
+    let shard = shard.or_else(|| status.get("redoubt_group_id").map(ToString::to_string));
+    super::queues::metrics(node, user, &shard.unwrap_or_default(), out);
 }
 
 fn latencies(node: &Node, out: &mut Metrics) {

@@ -1,6 +1,7 @@
 //! Connects a data node or a sentinel to the HTTP endpoint.
 
 mod data;
+mod queues;
 pub mod sentinel;
 
 use crate::io::worker::Shared;
@@ -85,10 +86,10 @@ impl Source for Process {
         }
     }
 
-    fn metrics(&self, out: &mut Metrics) {
+    fn metrics(&self, user: &[u8], out: &mut Metrics) {
         let node = &self.shared.node;
         match &self.sentinel {
-            None => data::metrics(node, out),
+            None => data::metrics(node, user, out),
             Some(machine) => {
                 out.add_status(&node.status(|_| true).sections, None);
                 sentinel::metrics(machine, out);

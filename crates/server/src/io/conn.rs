@@ -9,6 +9,7 @@ use resp::Decoder;
 use std::io::ErrorKind;
 use std::num::NonZero;
 use std::sync::atomic::Ordering::Relaxed;
+use stdx::Spliced;
 
 /// Bytes that may wait for a client that has yet to log in: strangers cannot fill the memory.
 /// Source: redis 7.2 `networking.c:checkClientOutputBufferLimits`.
@@ -272,6 +273,31 @@ impl Conn {
         }
         buffer.clear();
         sent
+    }
+
+    /// Whether [`Conn::send_shared`] can save a copy.
+    #[inline]
+    pub fn takes_shared(&self) -> bool {
+        let is_plain = matches!(self.stream, Stream::Tcp(_))
+            || self.stream.channel().is_some_and(|it| it.is_in_memory());
+        is_plain && !self.session.info.replica.load(Relaxed)
+    }
+
+    /// Sends a reply that shares a string with the data. What cannot leave at once is copied by way of `spare`, so no output keeps a
+    /// deleted string alive.
+    pub fn send_shared(&mut self, mut reply: Spliced, spare: &mut Vec<u8>) -> Flush {
+        let mut sent = 0;
+        if self.output.is_empty() {
+            match &mut self.stream {
+                Stream::Channel(channel) => match channel.share(reply) {
+                    Ok(()) => return Flush::Done,
+                    Err(refused) => reply = refused,
+                },
+                stream => sent = stream.write_slices(&reply.slices()),
+            }
+        }
+        stdx::extend_after(spare, &reply.slices(), sent);
+        self.send_from(spare)
     }
 
     /// True if the output and `more` bytes, which are about to be sent, are beyond the hard limit of this kind of client.

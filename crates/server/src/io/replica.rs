@@ -99,6 +99,31 @@ pub struct ReplicaFeed {
     offset_seen: Option<u64>,
     /// When a turn was last reported to the watermarks.
     served_at: MonoMs,
+    /// Present if its reader is a machine's backup.
+    pace: Option<Pace>,
+}
+
+/// Lets the log collect for a backup follower, which no client waits for. Otherwise each write would wake one more process.
+#[derive(Default)]
+struct Pace {
+    fed_at: MonoMs,
+}
+
+impl Pace {
+    const PERIOD_MS: u64 = 25;
+    const BYTES: u64 = 64 << 10;
+
+    /// Until when so many unsent bytes wait. `None` if they go now.
+    fn hold(&mut self, bytes: u64, now: MonoMs) -> Option<MonoMs> {
+        let due_at = self.fed_at + Pace::PERIOD_MS;
+        if (1..Pace::BYTES).contains(&bytes) && now < due_at {
+            return Some(due_at);
+        }
+        if bytes > 0 {
+            self.fed_at = now;
+        }
+        None
+    }
 }
 
 enum Step {
@@ -129,6 +154,8 @@ pub enum Pumped {
     Waits,
     /// There is more; come back when the others had their turn.
     More,
+    /// There is more; come back at this time.
+    Later(MonoMs),
     /// The connection is broken, or its place in the log is gone.
     Broken,
 }
@@ -136,7 +163,13 @@ pub enum Pumped {
 impl ReplicaFeed {
     /// A feed without anything to send.
     pub(crate) fn new() -> ReplicaFeed {
-        ReplicaFeed { step: Step::Idle, stuck_since: None, offset_seen: None, served_at: MonoMs(0) }
+        ReplicaFeed {
+            step: Step::Idle,
+            stuck_since: None,
+            offset_seen: None,
+            served_at: MonoMs(0),
+            pace: None,
+        }
     }
 
     /// Sends a snapshot: its header goes out with the connection's replies.
@@ -144,8 +177,9 @@ impl ReplicaFeed {
         self.step = Step::Snapshot { queue, current: None, trailer };
     }
 
-    /// Sends the log from here on.
-    pub fn start_stream(&mut self, cursor: Cursor) {
+    /// Sends the log from here on. See [`Pace`] for `is_paced`.
+    pub fn start_stream(&mut self, cursor: Cursor, is_paced: bool) {
+        self.pace = is_paced.then(Pace::default);
         self.step = Step::Log { cursor, chunks: Vec::new() };
     }
 
@@ -269,6 +303,14 @@ fn pump_feed(
         Flush::Pending => return Pumped::Waits,
         Flush::Broken => return Pumped::Broken,
     }
+    // Before a handover or an exit, writes are paused and nothing is kept back.
+    if let (Some(pace), Step::Log { cursor, .. }) = (&mut feed.pace, &feed.step)
+        && let Some(position) = cursor.position()
+        && let Some(due_at) = pace.hold(node.log().offset().saturating_sub(position), now)
+        && !(node.is_shutting_down() || node.paused(node.now().unix(), true))
+    {
+        return Pumped::Later(due_at);
+    }
     let id = ConnId(conn.session.id());
     let (mut sent, most) = (0, feed.begin_turn(node.log().offset()));
     let result = match &mut feed.step {
@@ -362,6 +404,15 @@ fn write_chunks(conn: &mut Conn, chunks: &[Chunk]) -> Result<(usize, bool), ()> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_follower_gets_the_first_write_at_once_and_the_next_ones_together() {
+        let mut pace = Pace::default();
+        assert_eq!([0, 100].map(|bytes| pace.hold(bytes, MonoMs(1000))), [None; 2]);
+        assert_eq!(pace.hold(Pace::BYTES - 1, MonoMs(1024)), Some(MonoMs(1025)));
+        assert_eq!(pace.hold(1, MonoMs(1025)), None);
+        assert_eq!(pace.hold(Pace::BYTES, MonoMs(1026)), None);
+    }
 
     #[test]
     fn a_turn_allows_for_more_than_was_written_since_the_last() {

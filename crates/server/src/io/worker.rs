@@ -206,6 +206,8 @@ pub struct EventLoop {
     unsent: Vec<usize>,
     /// Replicas that have more to be sent.
     pump_again: bool,
+    /// When a feed that lets the log collect is due.
+    pump_at: Option<stdx::MonoMs>,
     reply_buffer: Vec<u8>,
     ahead: Ahead,
     round: Round,
@@ -264,6 +266,7 @@ impl EventLoop {
             accept_again: Vec::new(),
             unsent: Vec::new(),
             pump_again: false,
+            pump_at: None,
             reply_buffer: Vec::with_capacity(READ_BYTES),
             ahead: Ahead::default(),
             round: Round::new(),
@@ -461,6 +464,9 @@ impl EventLoop {
             .housekeeping_deadline()
             .saturating_sub(now.mono().0)
             .min(self.parking.timeout_ms());
+        if let Some(due_at) = self.pump_at {
+            ms = ms.min(due_at.0.saturating_sub(now.mono().0));
+        }
         if self.rounds.is_holding() {
             ms = ms.min(Rounds::SLEEP_MS_MAX);
         }
@@ -626,12 +632,15 @@ impl EventLoop {
             Pumped::Waits if conn.closing && conn.pending_output() == 0 => self.close(at),
             Pumped::Waits => {}
             Pumped::More => self.pump_again = true,
+            Pumped::Later(at) => {
+                self.pump_at = Some(self.pump_at.map_or(at, |other| other.min(at)))
+            }
             Pumped::Broken => self.close(at),
         }
     }
 
     fn pump_all(&mut self) {
-        self.pump_again = false;
+        (self.pump_again, self.pump_at) = (false, None);
         for at in Vec::from_iter(self.feeds.iter().copied()) {
             self.pump(at);
         }
@@ -646,7 +655,7 @@ impl EventLoop {
         if !self.gated.is_empty() {
             self.wait_at_gate();
         }
-        if self.pump_again {
+        if self.pump_again || self.pump_at.is_some_and(|at| at <= self.worker.now.mono()) {
             self.pump_all();
         }
     }

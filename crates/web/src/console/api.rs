@@ -14,11 +14,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use topology::Failure;
 
+use super::data::Focus;
 use super::overview::{self, Overview};
 use super::routers::Routers;
 use super::session::{Credentials, Session, Sessions};
-use super::watch::{MEMBERS_MAX, Members};
-use super::{Error, actions, history, lock, settings, unix_ms};
+use super::watch::{MEMBERS_MAX, Member, Members};
+use super::{Error, actions, history, hot_keys, lock, settings, unix_ms};
 use crate::Peer;
 use crate::serve::Pool;
 
@@ -50,6 +51,7 @@ pub fn routes(sessions: Arc<Sessions>) -> Router {
         .route("/api/settings", get(users_and_settings))
         // Each request scans a slice of the keys.
         .route("/api/data", post(data))
+        .route("/api/hotkeys", get(show_hot_keys).post(measure_hot_keys))
         .route("/api/login", post(login))
         .route("/api/logout", post(logout))
         // `doctor` has each sentinel rewrite its file.
@@ -170,7 +172,15 @@ async fn charts(caller: Caller, Query(query): Query<ChartQuery>) -> Reply {
                 && !matches!(failure, Some(Failure::Denied(_) | Failure::Untrusted))
         };
         let after = unix_ms() - 60_000 * i64::from(query.minutes);
-        Ok(json!(session.watch.target.history.series(|series| series.chart(after, is_chosen))))
+        // The copies of the data count once.
+        let holds_data = |member: &Member| {
+            let info = &member.report.info;
+            member.is_up() && info.is_master() && info.get("group_shard") != "0"
+        };
+        let has_memory =
+            |node: &str| !query.node.is_empty() || members.get(node).is_some_and(holds_data);
+        let history = &session.watch.target.history;
+        Ok(json!(history.series(|series| series.chart(after, is_chosen, has_memory))))
     };
     caller.run(work).await
 }
@@ -179,12 +189,27 @@ async fn users_and_settings(caller: Caller) -> Reply {
     caller.run(|session, members| Ok(json!(settings::read(&session.watch, members)))).await
 }
 
-async fn data(caller: Caller, _: Json<Value>) -> Reply {
+#[derive(Deserialize)]
+struct DataQuery {
+    /// The prefix to break down, instead of all keys.
+    focus: Option<Focus>,
+}
+
+async fn data(caller: Caller, Json(DataQuery { focus }): Json<DataQuery>) -> Reply {
     let api = Arc::clone(&caller.api);
     let work = move |session: &Session, members: &Members| {
-        Ok(json!(lock(&session.survey).advance(&session.watch, members, &api.sessions.live)))
+        let mut survey = lock(if focus.is_some() { &session.opened } else { &session.survey });
+        Ok(json!(survey.advance(&session.watch, members, &api.sessions.live, focus)))
     };
     caller.run(work).await
+}
+
+async fn show_hot_keys(caller: Caller) -> Reply {
+    caller.run(|session, members| Ok(json!(hot_keys::read(&session.watch, members, false)))).await
+}
+
+async fn measure_hot_keys(caller: Caller, _: Json<Value>) -> Reply {
+    caller.run(|session, members| Ok(json!(hot_keys::read(&session.watch, members, true)))).await
 }
 
 async fn slowlog(caller: Caller) -> Reply {

@@ -23,6 +23,7 @@ pub fn routes() -> Router {
         "dom.js",
         "failovers.js",
         "format.js",
+        "hotkeys.js",
         "main.js",
         "overview.js",
         "reports.js",

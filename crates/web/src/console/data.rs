@@ -1,7 +1,7 @@
 //! The Data page: scans the masters' keys in slices, on connections that have the viewer's login.
 //!
 //! Each request does at most one slice, so nothing is scanned while the page is closed. Until a database has been scanned once, its
-//! figures are estimates from the keys so far.
+//! figures are estimates from the keys so far. A survey with a [`Focus`] measures only the keys with that prefix.
 
 mod queues;
 mod tally;
@@ -9,20 +9,24 @@ mod tally;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ::queues::remote::Connection;
 use resp::Value;
-use serde::Serialize;
-use topology::{Failure, Link, Record, is_denial, items, text};
+use serde::{Deserialize, Serialize};
+use topology::{Failure, Link, Record, is_denial, text};
 
 use super::overview::{Layout, Overview};
 use super::recorder::Live;
 use super::watch::{Members, Watch};
 use super::{lock, unix_ms};
 use queues::{QueueView, Queues};
+pub use tally::show;
 use tally::{Summary, Tally};
 
 /// A slice is this many steps, each of one SCAN with the sizes of its keys.
 const STEPS_MAX: usize = 8;
-const STEP_KEYS: &str = "250";
+const STEP_KEYS: u64 = 250;
+/// A step reads up to this many times as many names if only some of their keys are measured.
+const SPEEDUP_MAX: u64 = 10;
 /// No step begins later in a slice.
 const SLICE_TIME: Duration = Duration::from_millis(300);
 const SLICE_EVERY: Duration = Duration::from_millis(700);
@@ -34,9 +38,17 @@ const FORGET_AFTER: Duration = Duration::from_secs(300);
 /// Pairs of a master and a database.
 const SCANS_MAX: usize = 256;
 
+/// A prefix in one database.
+#[derive(Clone, PartialEq, Deserialize, Serialize)]
+pub struct Focus {
+    db: u32,
+    bytes: Vec<u8>,
+}
+
 /// One session's progress.
 #[derive(Default)]
 pub struct Survey {
+    focus: Option<Focus>,
     scans: BTreeMap<(String, u32), Scan>,
     /// By master, with the selected database.
     links: BTreeMap<String, (Link, u32)>,
@@ -53,6 +65,7 @@ struct Scan {
     /// A cursor means nothing to another process.
     run_id: String,
     is_cluster: bool,
+    focus: Option<Focus>,
     /// According to INFO.
     keys: u64,
     cursor: u64,
@@ -69,6 +82,7 @@ struct Scan {
 pub struct Report {
     #[serde(flatten)]
     summary: Summary,
+    focus: Option<Focus>,
     queues: Vec<QueueView>,
     /// Of `keys`, how many the figures rest on.
     scanned: u64,
@@ -85,39 +99,34 @@ struct Asker<'a> {
     live: &'a Live,
 }
 
-impl Asker<'_> {
-    /// Pipelines the commands. Error replies are returned.
+impl Connection for Asker<'_> {
+    type Error = Failure;
+
     fn all(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Value>, Failure> {
-        let mut bytes = Vec::new();
-        commands.iter().for_each(|words| resp::encode_command(&mut bytes, words));
         let mut meters = lock(&self.live.meters);
         meters.entry(self.address.into()).or_default().expect_sampling(unix_ms(), commands.len());
         drop(meters);
-        self.link.client.send_raw(&bytes)?;
-        commands.iter().map(|_| Ok(self.link.client.receive()?)).collect()
+        self.link.pipeline(commands)
     }
 
-    /// Advances the cursor, and returns the names.
-    fn scan(&mut self, cursor: &mut u64, options: &[&str]) -> Result<Vec<Vec<u8>>, Failure> {
-        let position = cursor.to_string();
-        let words = ["SCAN", &position].into_iter().chain(options.iter().copied());
-        let page = Failure::check(self.all(&[words.map(str::as_bytes).collect()])?.remove(0))?;
-        let [next, names] = items(&page) else {
-            return Err(Failure::other("its reply to SCAN is malformed"));
-        };
-        *cursor = text(next).parse().unwrap_or(0);
-        Ok(items(names).iter().filter_map(Value::as_bytes).map(Vec::from).collect())
+    fn check(reply: Value) -> Result<Value, Failure> {
+        Failure::check(reply)
     }
 }
 
 impl Survey {
     /// Does a slice if one is due, and returns all that is known.
-    pub fn advance(&mut self, watch: &Watch, members: &Members, live: &Live) -> Report {
-        let pause = self.sliced_at.map_or(Duration::MAX, |at| at.elapsed());
-        if pause > FORGET_AFTER {
-            *self = Survey::default();
+    pub fn advance(
+        &mut self,
+        watch: &Watch,
+        members: &Members,
+        live: &Live,
+        focus: Option<Focus>,
+    ) -> Report {
+        if focus != self.focus || self.sliced_at.is_some_and(|at| at.elapsed() > FORGET_AFTER) {
+            *self = Survey { focus, ..Survey::default() };
         }
-        if pause >= SLICE_EVERY {
+        if self.sliced_at.is_none_or(|at| at.elapsed() >= SLICE_EVERY) {
             self.sliced_at = Some(Instant::now());
             self.plan(members);
             self.slice(watch, live);
@@ -139,6 +148,10 @@ impl Survey {
             let (info, run_id) = (&master.report.info, master.report.info.get("run_id"));
             for (name, line) in &info.0.0 {
                 let Some(Ok(db)) = name.strip_prefix("db").map(str::parse) else { continue };
+                let may_hold = |focus: &Focus| focus.db == db || (is_cluster && db == 0);
+                if !self.focus.as_ref().is_none_or(may_hold) {
+                    continue;
+                }
                 if self.scans.len() == SCANS_MAX {
                     self.is_truncated = true;
                     break;
@@ -146,8 +159,14 @@ impl Survey {
                 let key = (group.master.clone(), db);
                 let kept = old.remove(&key).filter(|scan| scan.run_id == run_id);
                 let keys = Record::from_list(line).number("keys").unwrap_or(0);
-                let scan =
-                    Scan { run_id: run_id.into(), is_cluster, keys, ..kept.unwrap_or_default() };
+                let focus = self.focus.clone();
+                let scan = Scan {
+                    run_id: run_id.into(),
+                    is_cluster,
+                    focus,
+                    keys,
+                    ..kept.unwrap_or_default()
+                };
                 self.scans.insert(key, scan);
             }
         }
@@ -226,7 +245,7 @@ impl Survey {
         let mut errors: Vec<_> = self.errors.clone().into_iter().collect();
         let (mut parts, mut queues, mut scanned, mut keys) = (Vec::new(), Vec::new(), 0, 0);
         let mut is_complete = true;
-        for ((address, db), scan) in &self.scans {
+        for ((address, _), scan) in &self.scans {
             if let Some(why) = &scan.refusal {
                 errors.push((address.clone(), why.clone()));
                 continue;
@@ -235,21 +254,40 @@ impl Survey {
             let total =
                 if scan.complete.is_some() { tally.seen } else { scan.keys.max(tally.seen) };
             parts.push((address.as_str(), tally, total as f64 / tally.seen.max(1) as f64));
-            queues.extend(scan.queues.views(address, *db, scan.is_cluster));
+            queues.extend(scan.queues.views(address));
             (scanned, keys) = (scanned + tally.seen, total.saturating_add(keys));
             is_complete &= scan.complete.is_some();
         }
         errors.dedup();
         let (summary, is_truncated) = (Summary::new(&parts), self.is_truncated);
-        Report { summary, queues, scanned, keys, is_complete, is_truncated, errors }
+        Report {
+            summary,
+            focus: self.focus.clone(),
+            queues,
+            scanned,
+            keys,
+            is_complete,
+            is_truncated,
+            errors,
+        }
     }
 }
 
 impl Scan {
     fn step(&mut self, asker: &mut Asker<'_>, db: u32) -> Result<(), Failure> {
-        let is_first = self.cursor == 0;
         let mut cursor = self.cursor;
-        let names = asker.scan(&mut cursor, &["COUNT", STEP_KEYS])?;
+        if self.focus.is_none() && (cursor == 0 || self.queues.is_searching()) {
+            self.queues.search(asker, db, self.is_cluster)?;
+        }
+        let speedup = (self.current.seen / self.current.measured().max(1)).clamp(1, SPEEDUP_MAX);
+        let mut names = asker.scan(&mut cursor, &["COUNT", &(STEP_KEYS * speedup).to_string()])?;
+        let found = names.len();
+        if let Some(focus) = &self.focus {
+            names.retain(|stored| {
+                let (db, name) = locate(db, self.is_cluster, stored);
+                db == focus.db && name.starts_with(&focus.bytes)
+            });
+        }
         let usage: Vec<_> = names.iter().map(|name| vec![&b"MEMORY"[..], b"USAGE", name]).collect();
         let sizes = asker.all(&usage)?;
         // A user may lack some keys, or the command itself.
@@ -260,19 +298,18 @@ impl Scan {
             return Err(Failure::Denied(text(refusal)));
         }
         (self.cursor, self.refusal) = (cursor, None);
+        self.current.skip((found - names.len()) as u64);
+        let opened = self.focus.as_ref().map(|focus| focus.bytes.len());
         for (name, size) in names.iter().zip(&sizes) {
-            self.current.add(locate(db, self.is_cluster, name), name, size);
+            self.current.add(locate(db, self.is_cluster, name), opened, name, size);
         }
         self.current.read_types(asker)?;
-        let readable = names.iter().zip(&sizes).filter(|(_, size)| size.as_i64().is_some());
-        self.queues.find(asker, self.is_cluster, readable.map(|(name, _)| &name[..]))?;
         if self.cursor != 0 {
-            return self.queues.look_ahead(asker, self.is_cluster, is_first);
+            return Ok(());
         }
         let rest = if self.current.refused > 0 { REST_AFTER_REFUSALS } else { REST };
         self.rests_until = Some(Instant::now() + rest);
         self.complete = Some(std::mem::take(&mut self.current));
-        self.queues.end_pass();
         Ok(())
     }
 }

@@ -155,7 +155,8 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("redoubt-history-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let (path, now) = (dir.join(FILE_NAME), unix_ms());
-        let points = |history: &History| history.series(|series| series.chart(0, |_| true).len());
+        let points =
+            |history: &History| history.series(|series| series.chart(0, |_| true, |_| true).len());
         let history = History::open(&dir);
         history
             .series(|series| series.push(now - 5000, [("a:1".into(), Sample::default())].into()));

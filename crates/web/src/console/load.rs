@@ -1,21 +1,26 @@
 //! Tells the clients' commands from the monitoring of sentinels, replicas, routers and tools, in INFO commandstats.
 //!
 //! Most monitoring is known by its command. Hellos and the Data page use commands that clients use too, so each has an allowance:
-//! up to that many calls count as monitoring.
+//! up to that many calls count as monitoring. What a replica has from its master was counted there, so it is left out.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use topology::{Info, Record};
 
 use super::history::Sample;
 
 /// Monitoring, administration and the set-up of connections.
-const MONITORING: [&str; 18] = [
+const MONITORING: [&str; 20] = [
     "acl",
     "auth",
     "client",
     "cluster",
     "command",
+    "commandlog",
     "config",
     "hello",
+    "hotkeys",
     "info",
     "ping",
     "psubscribe",
@@ -29,7 +34,28 @@ const MONITORING: [&str; 18] = [
     "time",
 ];
 /// What the Data page sends.
-const SAMPLING: [&str; 6] = ["llen", "memory", "scan", "srandmember", "type", "zcard"];
+const SAMPLING: [&str; 11] = [
+    "hget",
+    "lindex",
+    "llen",
+    "memory",
+    "scan",
+    "srandmember",
+    "type",
+    "xinfo",
+    "xrange",
+    "zcard",
+    "zrange",
+];
+/// What a master sends its replicas, apart from PUBLISH and [`MONITORING`].
+static REPLICATED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
+    let writes = |spec: &commands::CommandSpec| spec.flags.contains(commands::Flags::WRITE);
+    let data = commands::all()
+        .filter(|it| writes(&it.spec) || it.subcommands.iter().any(|sub| writes(&sub.spec)));
+    let others =
+        ["exec", "flushall", "flushdb", "function", "multi", "script", "spublish", "swapdb"];
+    data.map(|command| command.spec.name).chain(others).collect()
+});
 /// A sentinel publishes every two seconds. The rest allows for jitter.
 const HELLO_PERIOD_MS: f64 = 1800.0;
 
@@ -58,21 +84,23 @@ impl Work {
 pub struct Reading {
     time: i64,
     run_id: String,
-    /// Of clients, PUBLISH, [`SAMPLING`] and [`MONITORING`].
-    commands: [Work; 4],
+    is_replica: bool,
+    /// Of other reads, PUBLISH, [`SAMPLING`], [`MONITORING`] and [`REPLICATED`].
+    commands: [Work; 5],
     commits: Work,
     memory: u64,
 }
 
 impl Reading {
     pub fn new(time: i64, info: &Info) -> Reading {
-        let mut commands = [Work::default(); 4];
+        let mut commands = [Work::default(); 5];
         for (name, line) in &info.0.0 {
             let Some(name) = name.strip_prefix("cmdstat_") else { continue };
             let work = &mut commands[match name.split('|').next().unwrap_or(name) {
                 "publish" => 1,
                 name if SAMPLING.contains(&name) => 2,
                 name if MONITORING.contains(&name) => 3,
+                name if REPLICATED.contains(name) => 4,
                 _ => 0,
             }];
             let fields = Record::from_list(line);
@@ -82,7 +110,8 @@ impl Reading {
         let number = |name| info.number(name).unwrap_or(0);
         let commits = Work { calls: number("sync_commits"), usec: number("sync_commit_usec") };
         let run_id = info.get("run_id").into();
-        Reading { time, run_id, commands, commits, memory: number("used_memory") }
+        let is_replica = info.get("role") == "slave";
+        Reading { time, run_id, is_replica, commands, commits, memory: number("used_memory") }
     }
 }
 
@@ -110,13 +139,16 @@ impl Meter {
         let (before, now) = (self.last.replace(now)?, self.last.as_ref()?);
         let ms =
             u64::try_from(now.time - before.time).ok().filter(|_| now.run_id == before.run_id)?;
-        let grown: [Work; 4] =
+        let grown: [Work; 5] =
             std::array::from_fn(|at| now.commands[at].since(before.commands[at]));
         // A token bucket that holds two rounds.
         let size = 2.0 * hellos as f64;
         let mut allowance = size - self.hellos_spent + hellos as f64 * ms as f64 / HELLO_PERIOD_MS;
         allowance = allowance.max(0.0);
-        let own = [grown[0], grown[1].beyond(&mut allowance), grown[2].beyond(&mut self.sampling)];
+        let (reads, messages) =
+            (grown[2].beyond(&mut self.sampling), grown[1].beyond(&mut allowance));
+        let all = [grown[0], reads, messages, grown[4]];
+        let own = &all[..if now.is_replica { 2 } else { 4 }];
         self.hellos_spent = (size - allowance).max(0.0);
         // A refused command is never counted as a call.
         if now.time - self.sampled_at > 3000 {
@@ -124,12 +156,12 @@ impl Meter {
         }
         let sum =
             |all: &[Work], of: fn(&Work) -> u64| all.iter().map(of).fold(0, u64::saturating_add);
-        let (calls, commits) = (sum(&own, |it| it.calls), now.commits.since(before.commits));
+        let (calls, commits) = (sum(own, |it| it.calls), now.commits.since(before.commits));
         Some(Sample {
             ms,
             calls,
-            usec: sum(&own, |it| it.usec),
-            monitoring: sum(&grown, |it| it.calls) - calls,
+            usec: sum(own, |it| it.usec),
+            monitoring: sum(&grown, |it| it.calls) - sum(&all, |it| it.calls),
             commits: commits.calls,
             commit_usec: commits.usec,
             memory: now.memory,
@@ -161,6 +193,25 @@ mod tests {
         assert!((1..100).all(|second| calls(second, 0) == Some(0)));
         let counted: u64 = (100..200).filter_map(|second| calls(second, 50 * (second - 99))).sum();
         assert!((4950..=5000).contains(&counted), "{counted}");
+    }
+
+    #[test]
+    fn a_replica_counts_only_its_own_clients_reads() {
+        let mut meter = Meter::default();
+        let calls = [
+            ("set", 50),
+            ("xgroup|create", 1),
+            ("exec", 9),
+            ("publish", 30),
+            ("get", 7),
+            ("ping", 2),
+        ];
+        for (role, expected) in [("master", 97), ("slave", 7)] {
+            let run_id = format!("{role}\nrole:{role}");
+            meter.advance(reading(0, &run_id, &[]), 0);
+            let sample = meter.advance(reading(1, &run_id, &calls), 0).unwrap();
+            assert_eq!((sample.calls, sample.monitoring), (expected, 2));
+        }
     }
 
     #[test]

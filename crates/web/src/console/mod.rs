@@ -8,6 +8,7 @@ mod api;
 mod assets;
 mod data;
 mod history;
+mod hot_keys;
 mod load;
 mod overview;
 mod recorder;

@@ -52,6 +52,8 @@ pub struct Session {
     /// The nodes' last answer to whether this user may stop them. It decides while none is running.
     pub may_control: Mutex<Option<bool>>,
     pub survey: Mutex<Survey>,
+    /// Of the prefix that was opened last.
+    pub opened: Mutex<Survey>,
 }
 
 pub struct Sessions {
@@ -125,7 +127,12 @@ impl Sessions {
 
 impl Session {
     fn new(watch: Arc<Watch>) -> Session {
-        Session { watch, may_control: Mutex::default(), survey: Mutex::default() }
+        Session {
+            watch,
+            may_control: Mutex::default(),
+            survey: Mutex::default(),
+            opened: Mutex::default(),
+        }
     }
 
     /// The members' reports, if a data node vouches for this session.

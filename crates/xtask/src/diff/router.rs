@@ -110,7 +110,7 @@ pub fn cluster(program: &Program, directives: &[(&str, &str)]) -> Result<(Server
 const LEFT_OUT: &[(&str, &str)] = &[
     ("move swapdb", "they span two databases, which may be on two shards"),
     (
-        "acl client|kill client|pause client|unblock client|unpause config debug failover latency memory|purge memory|doctor \
+        "acl client|kill client|pause client|unblock client|unpause commandlog config debug failover hotkeys latency memory|purge memory|doctor \
          memory|stats memory|malloc-stats migrate module replicaof restore-asking save shutdown slaveof slowlog",
         "they administer one node",
     ),

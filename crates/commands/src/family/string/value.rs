@@ -22,6 +22,10 @@ pub const GET: Command<DataFn> = Command::new(
 
 fn get(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     match ctx.keys.string(args.at(1))? {
+        // Where no command may block, the reply is part of a larger one, which may have to be stored.
+        Some(structures::StrRef::Paged(pages))
+            if ctx.env.may_block
+                && ctx.reply.share_bulk(pages.len(), || Box::new(pages.clone())) => {}
         Some(text) => bulk_str(ctx.reply, text),
         None => ctx.reply.null(),
     }

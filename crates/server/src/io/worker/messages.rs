@@ -162,7 +162,12 @@ impl EventLoop {
                 }
             }
             ReplicaTask::Stream(cursor) => {
-                conn.feed.get_or_insert_with(|| Box::new(ReplicaFeed::new())).start_stream(cursor);
+                // Only a machine keeps the unarchived log through a crash.
+                let is_paced = conn.session.info.follower.load(Ordering::Relaxed)
+                    && self.shared.node.log().expects_backup();
+                conn.feed
+                    .get_or_insert_with(|| Box::new(ReplicaFeed::new()))
+                    .start_stream(cursor, is_paced);
             }
         }
         if self.conns.contains(at) {

@@ -323,6 +323,7 @@ impl EventLoop {
         conn.in_round = false;
         worker.stats.serving.store(conn.session.id(), Ordering::Relaxed);
         let mut reply = Reply::with_buffer(std::mem::take(reply_buffer), conn.session.protocol);
+        reply.allow_sharing(conn.takes_shared());
         let (used, mut alive) = run_batches(&shared.node, worker, conn, ahead, bytes, &mut reply);
         conn.pushed_bytes += std::mem::take(&mut worker.pushed_bytes);
         let used = if alive && !conn.closing { used } else { bytes.len() };
@@ -460,7 +461,7 @@ fn run_batch(
             Step::Close => conn.closing = true,
             Step::Abort => return (index + 1, false),
         }
-        if reply.len() >= REPLY_FLUSH_BYTES {
+        if reply.len() >= REPLY_FLUSH_BYTES || reply.is_shared() {
             let alive = send(node, worker, conn, reply);
             conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
             conn.hold_to_limit(node);
@@ -548,8 +549,10 @@ fn refuse_to_answer(node: &Node, worker: &Worker, session: &Session, reply: &[u8
 /// Sends replies, or keeps them until what they depend on is on disk. False if the connection is
 /// broken, or has too much waiting.
 pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mut Reply) -> bool {
+    let shared = reply.take_shared();
+    let len = shared.as_ref().map_or(reply.len(), stdx::Spliced::total);
     // Acknowledged writes count against `maxmemory`. A large reply must be booked to its client first.
-    if reply.len() < REPLY_FLUSH_BYTES {
+    if len < REPLY_FLUSH_BYTES {
         os::memory::settle_thread();
     }
     if worker.depends_on_file() {
@@ -558,14 +561,18 @@ pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mu
             conn.output.gate_replies(needs, node.may_run_ahead(worker, &needs));
         }
     }
-    if conn.over_hard_limit(&worker.settings.config, reply.len()) {
+    if conn.over_hard_limit(&worker.settings.config, len) {
         node.note_over_output_limit(&conn.session.info);
         reply.buffer_mut().clear();
         return false;
     }
-    bump(&worker.stats.net_output, reply.len() as u64);
-    bump(&conn.session.info.net_out, reply.len() as u64);
-    if conn.send_from(reply.buffer_mut()) == Flush::Broken {
+    bump(&worker.stats.net_output, len as u64);
+    bump(&conn.session.info.net_out, len as u64);
+    let sent = match shared {
+        Some(shared) => conn.send_shared(shared, reply.buffer_mut()),
+        None => conn.send_from(reply.buffer_mut()),
+    };
+    if sent == Flush::Broken {
         return false;
     }
     if conn.over_limit(node, &worker.settings.config, worker.now.mono().0) {

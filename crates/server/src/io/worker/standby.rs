@@ -54,7 +54,7 @@ impl Standby {
 
     /// The life of a worker thread: it serves the loop whenever it has it.
     pub(super) fn run(self: &Arc<Self>, mut first: Option<Box<EventLoop>>) {
-        sys::ask_for_slices_of(300);
+        sys::ask_for_slices_of(sys::SERVING_SLICE_US);
         sys::ask_for_exact_timers();
         sys::large_signal_stack();
         let (mut events, mut counted) = (Events::with_capacity(1024), Counted::default());

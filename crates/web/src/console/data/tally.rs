@@ -1,8 +1,9 @@
-//! Adds up the sizes of keys by database and prefix, in bounded memory.
+//! Adds up the sizes of keys by database and prefix, in bounded memory. Within a prefix, it also adds them up by pattern.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use queues::remote::Connection;
 use resp::Value;
 use serde::Serialize;
 use topology::{Failure, is_denial, text};
@@ -42,12 +43,26 @@ struct Key {
     stored: Option<Vec<u8>>,
 }
 
+/// By database and name. The empty name stands for all other keys.
+type Groups = BTreeMap<(u32, Vec<u8>), Usage>;
+
+fn count(groups: &mut Groups, db: u32, name: &[u8], bytes: i64) {
+    let mut group = (db, name.to_vec());
+    if groups.len() >= PREFIXES_MAX && !groups.contains_key(&group) {
+        group.1.clear();
+    }
+    groups.entry(group).or_default().add(Usage { keys: 1.0, bytes: bytes as f64 }, 1.0);
+}
+
 #[derive(Default)]
 pub struct Tally {
     pub seen: u64,
     /// Keys that the viewer may not read. They appear nowhere else.
     pub refused: u64,
-    prefixes: BTreeMap<(u32, Vec<u8>), Usage>,
+    /// Keys outside the prefix that was opened.
+    skipped: u64,
+    prefixes: Groups,
+    patterns: Groups,
     /// Largest first.
     largest: Vec<Key>,
 }
@@ -75,17 +90,62 @@ fn prefix(name: &[u8]) -> &[u8] {
     end.map_or(&[], |end| &name[..=start + end])
 }
 
+/// A name up to the end of the part that follows its first `opened` bytes.
+fn next_prefix(name: &[u8], opened: usize) -> &[u8] {
+    let rest = &name[opened..name.len().min(opened + PREFIX_BYTES_MAX)];
+    let length = rest.iter().position(|byte| *byte == b':').map_or(prefix(rest).len(), |at| at + 1);
+    if length == 0 || opened + length > NAME_BYTES_MAX { &[] } else { &name[..opened + length] }
+}
+
+/// A name in which, after its first `opened` bytes, `*` stands for each run of words with digits.
+fn pattern(name: &[u8], opened: usize) -> Vec<u8> {
+    let is_separator = |byte: &u8| b":-_./".contains(byte);
+    let (mut out, mut follows_id) = (name[..opened].to_vec(), false);
+    for part in name[opened..name.len().min(opened + NAME_BYTES_MAX)].split_inclusive(is_separator)
+    {
+        let is_id = part.iter().any(u8::is_ascii_digit);
+        match (is_id, std::mem::replace(&mut follows_id, is_id)) {
+            (false, _) => out.extend_from_slice(part),
+            (true, was_id) => {
+                out.truncate(out.len() - if was_id { 2 } else { 0 });
+                out.push(b'*');
+                out.extend(part.last().filter(|byte| is_separator(byte)));
+            }
+        }
+    }
+    out
+}
+
 impl Tally {
-    /// Counts a key with its reply to MEMORY USAGE.
-    pub fn add(&mut self, (db, name): (u32, &[u8]), stored: &[u8], size: &Value) {
+    /// Counts keys that are not measured.
+    pub fn skip(&mut self, keys: u64) {
+        (self.seen, self.skipped) = (self.seen + keys, self.skipped + keys);
+    }
+
+    pub fn measured(&self) -> u64 {
+        self.seen - self.skipped
+    }
+
+    /// Counts a key with its reply to MEMORY USAGE. `opened` is the length of the prefix that is being broken down.
+    pub fn add(
+        &mut self,
+        (db, name): (u32, &[u8]),
+        opened: Option<usize>,
+        stored: &[u8],
+        size: &Value,
+    ) {
         self.seen += 1;
         self.refused += u64::from(is_denial(size));
         let Some(bytes) = size.as_i64() else { return };
-        let mut group = (db, prefix(name).to_vec());
-        if self.prefixes.len() >= PREFIXES_MAX && !self.prefixes.contains_key(&group) {
-            group.1.clear();
+        count(
+            &mut self.prefixes,
+            db,
+            opened.map_or_else(|| prefix(name), |it| next_prefix(name, it)),
+            bytes,
+        );
+        if let Some(opened) = opened {
+            count(&mut self.patterns, db, &pattern(name, opened), bytes);
         }
-        self.prefixes.entry(group).or_default().add(Usage { keys: 1.0, bytes: bytes as f64 }, 1.0);
         let rank = self.largest.partition_point(|key| key.bytes >= bytes);
         if rank == LARGEST_MAX {
             return;
@@ -118,6 +178,8 @@ struct Row {
     db: u32,
     /// `None` for a whole database, and for keys without a prefix.
     prefix: Option<String>,
+    /// The prefix as it is stored, with which the page opens it.
+    raw: Vec<u8>,
     #[serde(flatten)]
     usage: Usage,
 }
@@ -127,6 +189,7 @@ pub struct Summary {
     databases: Vec<Row>,
     prefixes: Vec<Row>,
     omitted_prefixes: usize,
+    patterns: Vec<Row>,
     largest: Vec<Key>,
     refused: u64,
 }
@@ -134,13 +197,16 @@ pub struct Summary {
 impl Summary {
     /// Each part is a master's address, a tally, and the factor that extends it to the whole database.
     pub fn new(parts: &[(&str, &Tally, f64)]) -> Summary {
-        let (mut databases, mut prefixes) =
-            (BTreeMap::<_, Usage>::new(), BTreeMap::<_, Usage>::new());
+        let (mut databases, mut prefixes, mut patterns) =
+            (Groups::new(), Groups::new(), Groups::new());
         let mut largest = Vec::new();
         for (node, tally, scale) in parts {
             for (group, usage) in &tally.prefixes {
-                databases.entry(group.0).or_default().add(*usage, *scale);
-                prefixes.entry(group).or_default().add(*usage, *scale);
+                databases.entry((group.0, Vec::new())).or_default().add(*usage, *scale);
+                prefixes.entry(group.clone()).or_default().add(*usage, *scale);
+            }
+            for (group, usage) in &tally.patterns {
+                patterns.entry(group.clone()).or_default().add(*usage, *scale);
             }
             largest.extend(
                 tally.largest.iter().map(|key| Key { node: (*node).into(), ..key.clone() }),
@@ -148,20 +214,26 @@ impl Summary {
         }
         largest.sort_by_key(|key| Reverse(key.bytes));
         largest.truncate(LARGEST_MAX);
-        let mut prefixes: Vec<_> = prefixes.into_iter().collect();
-        prefixes.sort_by(|(_, a), (_, b)| b.bytes.total_cmp(&a.bytes));
-        let row = |((db, prefix), usage): &(&(u32, Vec<u8>), Usage)| Row {
-            db: *db,
-            prefix: (!prefix.is_empty()).then(|| show(prefix)),
-            usage: *usage,
+        let rows = |groups: Groups| {
+            let row = |((db, raw), usage): ((u32, Vec<u8>), Usage)| Row {
+                db,
+                prefix: (!raw.is_empty()).then(|| show(&raw)),
+                raw,
+                usage,
+            };
+            groups.into_iter().map(row).collect::<Vec<_>>()
+        };
+        let heaviest = |groups: Groups| {
+            let mut rows = rows(groups);
+            rows.sort_by(|a, b| b.usage.bytes.total_cmp(&a.usage.bytes));
+            rows.truncate(PREFIXES_SHOWN);
+            rows
         };
         Summary {
-            databases: databases
-                .into_iter()
-                .map(|(db, usage)| Row { db, prefix: None, usage })
-                .collect(),
-            prefixes: prefixes.iter().take(PREFIXES_SHOWN).map(row).collect(),
+            databases: rows(databases),
             omitted_prefixes: prefixes.len().saturating_sub(PREFIXES_SHOWN),
+            prefixes: heaviest(prefixes),
+            patterns: heaviest(patterns),
             largest,
             refused: parts.iter().map(|(_, tally, _)| tally.refused).sum(),
         }
@@ -188,6 +260,20 @@ mod tests {
     }
 
     #[test]
+    fn an_opened_prefix_has_parts_and_patterns() {
+        for (name, part, shape) in [
+            ("user:17:cart", "user:17:", "user:*:cart"),
+            ("user:feed:9f-3a_4:top", "user:feed:", "user:feed:*:top"),
+            ("user:page_7", "user:page_", "user:page_*"),
+            ("user:count", "", "user:count"),
+            ("user:", "", "user:"),
+        ] {
+            assert_eq!(next_prefix(name.as_bytes(), 5), part.as_bytes(), "{name}");
+            assert_eq!(pattern(name.as_bytes(), 5), shape.as_bytes(), "{name}");
+        }
+    }
+
+    #[test]
     fn names_are_escaped_and_cut() {
         assert_eq!(show(b"a\xff\n"), r#""a\xff\n""#);
         assert_eq!(show("a\u{202e}b".as_bytes()), r#""a\u{202e}b""#);
@@ -199,9 +285,9 @@ mod tests {
         let mut tally = Tally::default();
         for number in 1..=2000 {
             let name = format!("p{number}:key");
-            tally.add((0, name.as_bytes()), name.as_bytes(), &Value::Int(number));
+            tally.add((0, name.as_bytes()), None, name.as_bytes(), &Value::Int(number));
         }
-        tally.add((0, b"secret:1"), b"secret:1", &Value::Error("NOPERM no".into()));
+        tally.add((0, b"secret:1"), None, b"secret:1", &Value::Error("NOPERM no".into()));
         assert_eq!((tally.prefixes.len(), tally.largest.len()), (PREFIXES_MAX + 1, LARGEST_MAX));
         let summary = Summary::new(&[("a:1", &tally, 2.0)]);
         assert_eq!((summary.databases[0].usage.bytes, summary.refused), (2000.0 * 2001.0, 1));

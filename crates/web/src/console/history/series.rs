@@ -114,12 +114,19 @@ impl Series {
         recent.find_map(|point| point.nodes.get(node).copied())
     }
 
-    /// Combines the chosen nodes' samples after this time.
-    pub fn chart(&self, after: i64, is_chosen: impl Fn(&str) -> bool) -> Vec<Values> {
+    /// Combines the chosen nodes' samples after this time. The memory is that of those among them that `has_memory`.
+    pub fn chart(
+        &self,
+        after: i64,
+        is_chosen: impl Fn(&str) -> bool,
+        has_memory: impl Fn(&str) -> bool,
+    ) -> Vec<Values> {
         let values = |point: &Point| {
             let nodes = || point.nodes.iter().filter(|(node, _)| is_chosen(node)).map(|(_, it)| it);
             let sum = |of: fn(&Sample) -> f64| nodes().map(of).sum::<f64>();
             let mean_ms = |usec: f64, count: f64| usec / 1000.0 / count.max(1.0);
+            let holders =
+                point.nodes.iter().filter(|(node, _)| is_chosen(node) && has_memory(node));
             Some(Values {
                 time: point.time,
                 lag: nodes().map(|it| it.lag).max()?,
@@ -130,7 +137,7 @@ impl Series {
                     sum(|it| it.commit_usec as f64),
                     sum(|it| it.commits as f64),
                 ),
-                memory: sum(|it| it.memory as f64),
+                memory: holders.map(|(_, it)| it.memory as f64).sum(),
             })
         };
         self.0.iter().filter(|point| point.time > after).filter_map(values).collect()
@@ -151,11 +158,13 @@ mod tests {
         let points = (0..5000).map(|second| Point { time: second * 1000, nodes: nodes(2) });
         let mut series = Series(points.collect());
         series.push(5_000_000, nodes(2));
-        let chart = series.chart(0, |_| true);
+        let chart = series.chart(0, |_| true, |_| true);
         assert!((410..=413).contains(&chart.len()) && chart[0].time >= 5_000_000 - KEPT_MS);
         assert!(chart.iter().all(|it| (it.rate, it.latency, it.memory) == (20.0, 2.0, 14.0)));
-        assert_eq!(series.chart(4_999_000, |node| node == "1")[0].rate, 10.0);
-        assert_eq!(series.chart(0, |_| false), []);
+        assert_eq!(series.chart(4_999_000, |node| node == "1", |_| true)[0].rate, 10.0);
+        let once = &series.chart(4_999_000, |_| true, |node| node == "1")[0];
+        assert_eq!((once.rate, once.memory), (20.0, 7.0));
+        assert_eq!(series.chart(0, |_| false, |_| true), []);
     }
 
     #[test]
