@@ -1,65 +1,47 @@
-//! Measures the parts of a replicated write that cannot run in parallel.
+//! Measures what a write through port 6379 does under the log's lock, which no other core can use meanwhile.
 //!
 //! `cargo run --release -p replication --example serial_share`
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)] // A benchmark needs clocks and threads.
 
-use replication::{Log, ReplId};
-use std::sync::atomic::{AtomicU64, Ordering::AcqRel, Ordering::Acquire};
-use std::time::{Duration, Instant};
-use stdx::Prng;
+use replication::{AppendRecord, FileBatch, Log, Part, ReplId, Targets};
+use std::time::Instant;
 
 /// The size of a SET with a 16-byte key and a 64-byte value.
 const COMMAND: [u8; 107] = [b'x'; 107];
+/// The size of the PING that carries its reply to the replicas.
+const RECORD: [u8; 44] = [b'r'; 44];
 const BATCH: u32 = 512;
 
 fn main() {
-    for workers in [2, 8, 16] {
-        println!("merging the buffers of {workers} workers: {:.1} ns per write", merge(workers));
+    for workers in [1, 2] {
+        println!(
+            "appending from {workers} of the workers at once: {:.1} ns per write",
+            append(workers)
+        );
     }
-    println!("moving the log's counter between cores: {:.1} ns", transfer());
 }
 
-fn median_ns(mut batches: Vec<Duration>) -> f64 {
-    batches.sort();
-    batches[batches.len() / 2].as_nanos() as f64 / f64::from(BATCH)
-}
-
-/// One thread plays all workers in random order, so this leaves out cache misses.
-fn merge(workers: u64) -> f64 {
-    let (log, mut rng) = (Log::new(ReplId::NONE, 1 << 20), Prng::new(1));
+/// The median over many batches. With two workers it includes moving the lock and the log's tail between cores.
+fn append(workers: u32) -> f64 {
+    let log = Log::new(ReplId::NONE, 1 << 20);
     log.create_backlog(ReplId::NONE);
-    let mut cursor = log.cursor_at(0).expect("the log starts at 0");
-    let batch = |_| {
-        for _ in 0..BATCH {
-            log.append_command(rng.below(workers) as usize, 0, &COMMAND);
-        }
-        let begun = Instant::now();
-        while let Ok(bytes @ 1..) = log.read(&mut cursor, 1 << 20, &mut Vec::new()) {
-            cursor.advance(bytes);
-        }
-        begun.elapsed()
-    };
-    median_ns((0..4000).map(batch).collect())
-}
-
-/// Two threads add to one counter in strict alternation: the worst case for reserving a log position.
-fn transfer() -> f64 {
-    let counter = AtomicU64::new(0);
-    let play = |parity| {
+    log.open_file();
+    let work = || {
+        let record = Part { db: None, commands: &RECORD, count: 1, targets: Targets::REPLICAS };
+        let (parts, mut file) = ([record, Part::new(0, &COMMAND, 1)], FileBatch::default());
         let batch = |_| {
             let begun = Instant::now();
-            for _ in 0..BATCH / 2 {
-                while counter.load(Acquire) % 2 != parity {
-                    std::hint::spin_loop();
-                }
-                counter.fetch_add(1, AcqRel);
-            }
-            begun.elapsed()
+            (0..BATCH).for_each(|_| _ = log.append(&AppendRecord::new(&parts)));
+            let took = begun.elapsed();
+            log.take_file(&mut file, Vec::with_capacity(256 << 10), true);
+            took
         };
-        median_ns((0..200).map(batch).collect())
+        let mut batches = Vec::from_iter((0..4000).map(batch));
+        batches.sort();
+        batches[batches.len() / 2].as_nanos() as f64 / f64::from(BATCH * workers)
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| play(1));
-        play(0)
+        (1..workers).for_each(|_| _ = scope.spawn(work));
+        work()
     })
 }

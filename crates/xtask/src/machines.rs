@@ -17,19 +17,19 @@ pub struct Machines {
     /// The data, Sentinel and bus port of each.
     ports: Vec<[u16; 3]>,
     shards: Option<usize>,
-    directives: Vec<(&'static str, &'static str)>,
+    directives: Vec<(&'static str, String)>,
 }
 
 impl Machines {
     /// Starts three, and does not wait.
-    pub fn launch(binary: &Path, directives: &[(&'static str, &'static str)]) -> Result<Machines> {
+    pub fn launch(binary: &Path, directives: &[(&'static str, &str)]) -> Result<Machines> {
         Machines::with_shards(binary, directives, None)
     }
 
     /// The same with three for each shard.
     pub fn with_shards(
         binary: &Path,
-        directives: &[(&'static str, &'static str)],
+        directives: &[(&'static str, &str)],
         shards: Option<usize>,
     ) -> Result<Machines> {
         let count = 3 * shards.unwrap_or(1);
@@ -41,7 +41,7 @@ impl Machines {
             program: Program::machine(binary),
             ports,
             shards,
-            directives: directives.to_vec(),
+            directives: directives.iter().map(|(name, value)| (*name, value.to_string())).collect(),
         };
         (0..count).try_for_each(|at| all.start(at))?;
         Ok(all)
@@ -52,8 +52,8 @@ impl Machines {
         let peers = Vec::from_iter((0..self.ports.len()).map(|at| self.address(at))).join(",");
         let [data, sentinel, bus] = self.ports[at].map(|port| port.to_string());
         let own = [("peers", &*peers), ("data-port", &data), ("sentinel-port", &sentinel)];
-        let (shards, mut directives) =
-            (self.shards.map(|it| it.to_string()), [&own[..], &self.directives].concat());
+        let (shards, mut directives) = (self.shards.map(|it| it.to_string()), own.to_vec());
+        directives.extend(self.directives.iter().map(|(name, value)| (*name, &**value)));
         directives
             .extend(shards.iter().flat_map(|count| [("shards", &**count), ("cluster-port", &bus)]));
         match self.servers.get_mut(at) {

@@ -198,9 +198,15 @@ impl Server {
 
 /// [`Server::run_micros`] of any child process.
 pub fn run_micros(pid: u32) -> Result<f64> {
+    thread_micros(pid, |_| true)
+}
+
+/// The same for the threads whose directory in /proc `is_counted`.
+pub fn thread_micros(pid: u32, is_counted: impl Fn(&Path) -> bool) -> Result<f64> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?;
     let nanos = threads.filter_map(|thread| {
-        let text = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
+        let thread = Some(thread.ok()?.path()).filter(|path| is_counted(path))?;
+        let text = std::fs::read_to_string(thread.join("schedstat")).ok()?;
         text.split(' ').next()?.parse::<f64>().ok()
     });
     Ok(nanos.reduce(|a, b| a + b).context("this kernel has no schedstat")? / 1e3)

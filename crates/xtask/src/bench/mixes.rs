@@ -9,6 +9,8 @@ use super::load::Load;
 use super::sync_mode::{CLIENTS, TIMEOUT};
 use crate::wire::{Client, Value, encode};
 
+/// What makes a peer wait for its two replicas.
+pub const WAIT: &[&[&str]] = &[&["WAIT", "2", "0"]];
 const WORKERS: u64 = 8;
 /// Fewer tasks circulate than there are workers, so some workers always block in BRPOP.
 const IN_FLIGHT: u64 = 4;
@@ -53,7 +55,7 @@ pub fn celery(port: u16, tasks: u64, turn: u64) -> Result<f64> {
 
 /// The same with WAIT for two replicas after each write.
 pub fn celery_with_wait(port: u16, tasks: u64, turn: u64) -> Result<f64> {
-    celery_with(&[&["WAIT", "2", "0"]], port, tasks, turn)
+    celery_with(WAIT, port, tasks, turn)
 }
 
 fn celery_with(after_write: &[&[&str]], port: u16, tasks: u64, turn: u64) -> Result<f64> {
@@ -147,6 +149,16 @@ pub fn pages(port: u16, count: u64, _turn: u64) -> Result<f64> {
         let mut client = Client::connect(port, TIMEOUT)?;
         commands.iter().try_for_each(|command| client.expect_ok(command).map(drop))
     })
+}
+
+/// Small SETs from one client, each in a pipeline with `after_write`.
+pub fn sets(after_write: &'static [&[&str]]) -> impl Fn(u16, u64, u64) -> Result<f64> {
+    move |port, count, _| {
+        let value = "v".repeat(64);
+        let set = ["SET", "small", &value];
+        let commands = [&[&set[..]], after_write].concat();
+        repeat(port, count, |client| pipeline(client, &commands))
+    }
 }
 
 /// Pipelines of `depth` SETs of so many bytes.

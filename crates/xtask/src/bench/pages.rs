@@ -42,6 +42,7 @@ const SUMMARY: &[Pick] = &[
     ["`redoubt node`: CPU per SET, pipeline 16", "peers-node", CPU, "SET, pipeline 16 (another machine)"],
     ["`redoubt node`: CPU per GET, no pipeline", "peers-node", CPU, "GET, 50 clients (another machine)"],
     ["`redoubt node`: CPU per Celery task", "peers-node", CPU, "Celery task (another machine)"],
+    ["`redoubt node`: the same, against peers with WAIT 2", "peers-node", CPU, "Celery task, against peers with WAIT 2 (another machine)"],
     ["`redoubt node`: CPU per GET of 1 MB", "peers-node", CPU, "GET of 1 MB (another machine)"],
     ["`redoubt node`: latency of one client's SET", "peers-node", TIME, "SET, one client (another machine)"],
     ["`redoubt node`: CPU when idle", "peers-node-idle", "", "`redoubt node` and peers with sentinels, idle: CPU, ms per second"],

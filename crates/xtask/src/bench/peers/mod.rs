@@ -6,6 +6,7 @@ mod node;
 mod scenarios;
 mod shards;
 mod table;
+mod work;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -53,6 +54,7 @@ const PARTS: &[(&str, &str, Part)] = &[
         applications::run(bench, table, Shape::Sync)
     }),
     ("node", "Port 6379 of `redoubt node`", node::run),
+    ("node-work", "Work per write", work::run),
     ("node-idle", "An idle group", node::idle),
     ("node-alone", "A group of one machine", node::alone),
     ("node-wide", "Many workers", node::wide),

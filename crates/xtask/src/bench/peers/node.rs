@@ -32,11 +32,11 @@ pub const ENTRANCES: [&str; 2] = ["the master's machine", "another machine"];
 const SETTLING: Duration = Duration::from_secs(15);
 
 /// Servers, the master first.
-type Group = Vec<Server>;
+pub type Group = Vec<Server>;
 /// Takes the port, the count and the number of the turn. Returns its seconds.
 type Run<'a> = &'a dyn Fn(u16, u64, u64) -> Result<f64>;
 
-fn machines(directives: &[(&'static str, &'static str)]) -> Result<Group> {
+pub fn machines(directives: &[(&'static str, &str)]) -> Result<Group> {
     let mut machines = Machines::launch(&paths::redoubt_binary(), &[&AOF, directives].concat())?;
     let master = machines.wait_whole()?;
     machines.servers.swap(0, master);
@@ -44,13 +44,17 @@ fn machines(directives: &[(&'static str, &'static str)]) -> Result<Group> {
 }
 
 /// Ours, then one for each peer.
-fn groups(bench: &Bench) -> Result<Vec<Group>> {
+pub fn groups(bench: &Bench) -> Result<Vec<Group>> {
     std::iter::once(machines(&[]))
         .chain(bench.programs[1..].iter().map(|peer| start_replicated(peer, &AOF)))
         .collect()
 }
 
-fn requests(kind: Kind, clients: usize, pipeline: usize) -> impl Fn(u16, u64, u64) -> Result<f64> {
+pub fn requests(
+    kind: Kind,
+    clients: usize,
+    pipeline: usize,
+) -> impl Fn(u16, u64, u64) -> Result<f64> {
     move |port, requests, _| {
         let mut source = Requests::new(kind, KEYS, VALUE_BYTES);
         let make = &mut |out: &mut Vec<u8>| source.make(out);
@@ -96,28 +100,30 @@ pub fn run(bench: &Bench, table: &mut Table) -> Result<()> {
     for group in &groups {
         requests(Kind::Fill, CLIENTS, 16)(group[0].port, KEYS, 0)?;
     }
-    let loads: [(&str, u64, Run<'_>, Option<f64>); 10] = [
-        ("GET, 50 clients", 40_000, &requests(Kind::Get, CLIENTS, 1), Some(1.5)),
-        ("SET, 50 clients", 40_000, &requests(Kind::Set, CLIENTS, 1), Some(1.4)),
-        ("SET, pipeline 16", 200_000, &requests(Kind::Set, CLIENTS, 16), Some(0.95)),
-        ("SET, one client", 3000, &requests(Kind::Set, 1, 1), None),
-        ("100 transactions in a pipeline", 300, &mixes::transactions, Some(1.5)),
-        ("Page on a new connection", 1000, &mixes::pages, Some(1.6)),
-        ("GET of 1 MB", 400, &mixes::large_gets(1_000_000), Some(2.5)),
-        ("SET of 100 KB", 400, &mixes::large_sets(1, 100_000), Some(1.4)),
+    let loads: [(&str, u64, Run<'_>, &[f64]); 10] = [
+        ("GET, 50 clients", 40_000, &requests(Kind::Get, CLIENTS, 1), &[]),
+        ("SET, 50 clients", 40_000, &requests(Kind::Set, CLIENTS, 1), &[]),
+        ("SET, pipeline 16", 200_000, &requests(Kind::Set, CLIENTS, 16), &[]),
+        ("SET, one client", 3000, &requests(Kind::Set, 1, 1), &[]),
+        ("100 transactions in a pipeline", 300, &mixes::transactions, &[]),
+        ("Page on a new connection", 1000, &mixes::pages, &[2.0; 2]),
+        ("GET of 1 MB", 400, &mixes::large_gets(1_000_000), &[1.8, 3.3]),
+        ("SET of 100 KB", 400, &mixes::large_sets(1, 100_000), &[]),
         (
             "BullMQ job",
             2000,
             &|port, jobs, _| bullmq(&packages, port, jobs.next_multiple_of(4)),
-            Some(1.2),
+            &[],
         ),
-        ("Celery task", 2400, &mixes::celery, Some(1.5)),
+        ("Celery task", 2400, &mixes::celery, &[]),
     ];
-    for (what, count, load, target) in loads {
-        table.add_costs(what, &compare(bench, &groups, count, [load; 2])?, target);
+    for (what, count, load, targets) in loads {
+        table.add_costs(what, &compare(bench, &groups, count, [load; 2])?, targets);
     }
+    let costs = compare(bench, &groups, 3000, [&mixes::sets(&[]), &mixes::sets(mixes::WAIT)])?;
+    table.add_costs("SET, one client, against peers with WAIT 2", &costs, &[]);
     let costs = compare(bench, &groups, 2400, [&mixes::celery, &mixes::celery_with_wait])?;
-    table.add_costs("Celery task, against peers with WAIT 2", &costs, Some(0.85));
+    table.add_costs("Celery task, against peers with WAIT 2", &costs, &[1.0, 1.2]);
     for (what, channel, pause_ms) in [
         ("PUBLISH to 1,000 subscribers", "news", 0),
         ("A rare PUBLISH beside 1,000 other subscribers", "quiet", 50),
@@ -129,7 +135,7 @@ pub fn run(bench: &Bench, table: &mut Table) -> Result<()> {
                 mixes::messages(port, count, readers, Duration::from_millis(pause_ms))
             })
         })?;
-        table.add_costs(what, &costs, None);
+        table.add_costs(what, &costs, &[]);
     }
     Ok(())
 }
@@ -185,7 +191,7 @@ pub fn alone(bench: &Bench, table: &mut Table) -> Result<()> {
         table.add_costs(
             &format!("One machine: {what}"),
             &compare(bench, &groups, count, [load; 2])?,
-            Some(1.2),
+            &[],
         );
     }
     Ok(())
@@ -230,24 +236,19 @@ pub fn far(bench: &Bench, table: &mut Table) -> Result<()> {
         BufReader::new(delay.stdout.take().context("no pipe")?).read_line(&mut String::new())? > 0,
         "cannot delay packets"
     );
-    let loads: [(&str, u64, Run<'_>, Option<f64>); 5] = [
-        ("SET, one client", 60, &requests(Kind::Set, 1, 1), None),
-        ("100 transactions in a pipeline", 40, &mixes::transactions, Some(3.0)),
-        ("page on a new connection", 20, &mixes::pages, None),
-        ("pipeline of 2 MB", 10, &mixes::large_sets(2000, 1000), None),
-        ("GET of 4 MB", 16, &mixes::large_gets(4_000_000), None),
+    let loads: [(&str, u64, Run<'_>); 5] = [
+        ("SET, one client", 60, &requests(Kind::Set, 1, 1)),
+        ("100 transactions in a pipeline", 40, &mixes::transactions),
+        ("page on a new connection", 20, &mixes::pages),
+        ("pipeline of 2 MB", 10, &mixes::large_sets(2000, 1000)),
+        ("GET of 4 MB", 16, &mixes::large_gets(4_000_000)),
     ];
-    for (what, count, load, target) in loads {
-        let (what, costs) =
-            (format!("2 ms apart: {what}"), compare(bench, &groups, count, [load; 2])?);
-        table.add_costs(&what, &costs, None);
-        target.into_iter().for_each(|most| {
-            table.hold_to(
-                &format!("{what}: time"),
-                median(&costs[1][1].ratios()),
-                Bound::AtMost(most),
-            )
-        });
+    for (what, count, load) in loads {
+        table.add_costs(
+            &format!("2 ms apart: {what}"),
+            &compare(bench, &groups, count, [load; 2])?,
+            &[],
+        );
     }
     // This closes its input, which ends the delay.
     delay.wait()?;

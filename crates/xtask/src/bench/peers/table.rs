@@ -72,8 +72,10 @@ impl Table {
     }
 
     /// A load on port 6379, with its [costs](super::costs::Costs) through each machine.
-    pub fn add_costs(&mut self, what: &str, entrances: &[[Series; 5]], cpu_target: Option<f64>) {
-        for ([cpu, seconds, rounds, calls, woken], entrance) in entrances.iter().zip(ENTRANCES) {
+    pub fn add_costs(&mut self, what: &str, entrances: &[[Series; 5]], cpu_targets: &[f64]) {
+        for (at, ([cpu, seconds, rounds, calls, woken], entrance)) in
+            entrances.iter().zip(ENTRANCES).enumerate()
+        {
             let row = if entrances.len() > 1 { &format!("{what} ({entrance})") } else { what };
             let mut time = seconds.figure(TIME, row, false);
             time.rounds.iter_mut().flatten().for_each(|seconds| *seconds *= 1e6);
@@ -87,10 +89,13 @@ impl Table {
             ] {
                 self.section.add(Figure { ratios: Vec::new(), ..counts.figure(table, row, false) });
             }
-        }
-        let worst = entrances.iter().map(|costs| median(&costs[0].ratios())).fold(0.0, f64::max);
-        if let Some(most) = cpu_target {
-            self.hold_to(&format!("Port 6379, {what}: CPU"), worst, Bound::AtMost(most));
+            if let Some(most) = cpu_targets.get(at) {
+                self.hold_to(
+                    &format!("Port 6379, {row}: CPU"),
+                    median(&cpu.ratios()),
+                    Bound::AtMost(*most),
+                );
+            }
         }
     }
 
@@ -201,7 +206,7 @@ mod tests {
         let mut table = Table::new(vec!["a".into(), "b".into()], 1, true);
         let costs =
             || [4.0, 2e-5, 1.0, f64::NAN, 0.0].map(|it| Series(vec![vec![it], vec![it / 2.0]]));
-        table.add_costs("GET", &[costs(), costs()], None);
+        table.add_costs("GET", &[costs(), costs()], &[]);
         let saved = serde_json::to_string(&table.end_section("")).unwrap();
         let manual = serde_json::from_str::<Section>(&saved).unwrap().markdown();
         assert!(manual.contains("| GET (another machine) | 20 | 10 | **2.0** |\n"), "{manual}");
