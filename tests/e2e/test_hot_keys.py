@@ -48,7 +48,9 @@ def test_hotkeys_refuses_what_redis_refuses(world, is_cluster):
 
 @needs_newer
 @pytest.mark.parametrize("proto", [2, 3])
-@pytest.mark.parametrize("options", ["METRICS 2 CPU NET COUNT 3", "METRICS 1 CPU", "METRICS 1 NET SAMPLE 2 SLOTS 2 15495 15496"])
+@pytest.mark.parametrize(
+    "options", ["METRICS 2 CPU NET COUNT 3", "METRICS 1 CPU", "METRICS 1 NET SAMPLE 2 SLOTS 2 15495 15496"]
+)
 def test_hotkeys_reports_as_redis_does(world, proto, options):
     reports = []
     for node in both(world, "redis-8.8", *["cluster-enabled yes"] * ("SLOTS" in options)):
@@ -75,9 +77,10 @@ def test_hotkeys_reports_as_redis_does(world, proto, options):
 
 @needs_newer
 def test_commandlog_keeps_what_valkey_keeps(world):
-    limits = ["commandlog-request-larger-than 1024", "commandlog-reply-larger-than 2000", "commandlog-large-reply-max-len 3"]
+    limits = ["commandlog-request-larger-than 1024", "commandlog-reply-larger-than 2000"]
+    limits += ["commandlog-large-reply-max-len 3", "slowlog-log-slower-than -1"]
     results = []
-    for node in both(world, "valkey-9.1", *limits, "slowlog-log-slower-than -1"):
+    for node in both(world, "valkey-9.1", *limits):
         connection = node.raw()
         connection.command("CLIENT", "SETNAME", "shop")
         for size in 10, 990, 1500, 3000:

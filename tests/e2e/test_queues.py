@@ -75,7 +75,8 @@ def celery_worker(world, url):
 
 @pytest.mark.core
 def test_a_queue_is_named_only_to_who_may_read_it(world):
-    users = ["user watcher on >w +info", "user shop on >s +info +llen %R~queue:shop", "user all on >a +info +llen +xlen %R~*"]
+    users = ["user watcher on >w +info", "user shop on >s +info +llen %R~queue:shop"]
+    users.append("user all on >a +info +llen +xlen %R~*")
     node = with_http(world).server(PRODUCT, f"requirepass {PASSWORD}", *users, password=PASSWORD)
     node.cmd("SADD", "queues", "shop", "private")
     node.cmd("LPUSH", "queue:private", '{"enqueued_at": 1}', "{}")
@@ -159,7 +160,8 @@ def test_real_queues_show_their_lengths_through_a_failover(world, shape):
     }
     wait_for(lengths, group.running(), login=ADMIN)
     ages = read(group.running(), "oldest_job_age_seconds", ADMIN)
-    assert ages.keys() == {name for name in lengths if "celery" not in name} and all(0 < it < 600 for it in ages.values())
+    assert ages.keys() == {name for name in lengths if "celery" not in name}
+    assert all(0 < it < 600 for it in ages.values())
     ids = read(group.running(), login=ADMIN, by=["shard", "id"])
 
     crashed.kill9()
@@ -172,7 +174,8 @@ def test_real_queues_show_their_lengths_through_a_failover(world, shape):
     Worker(world, bullmq, cwd=js)
     assert len(events.xreadgroup("audit", "one", {"events": ">"})) == 1
     reader = entrance.raw()
-    reader.send(encode("SELECT", 5) + encode("XREADGROUP", "GROUP", "audit", "one", "BLOCK", 0, "STREAMS", "events", ">"))
+    reader.send(encode("SELECT", 5))
+    reader.send(encode("XREADGROUP", "GROUP", "audit", "one", "BLOCK", 0, "STREAMS", "events", ">"))
     wait_for(dict.fromkeys(lengths, 0), group.running(), login=ADMIN)
     wait_for(dict.fromkeys(lengths, 1), group.running(), "blocked_workers", ADMIN)
 
