@@ -23,11 +23,13 @@ pub struct Waiter {
 #[derive(Clone, Copy)]
 struct Seen {
     is_in_pass: bool,
+    /// The last pass has not found it, so it gives way to any other queue.
+    is_missed: bool,
     /// The end of the last pass that found it, in the caller's milliseconds.
     at: i64,
 }
 
-/// Collects queues from passes over the keys. Whatever a whole pass has not found is dropped.
+/// Collects queues from passes over the keys. Whatever a whole pass has not found is dropped, unless it can fill again unregistered.
 #[derive(Default)]
 pub struct Detector {
     /// Database 0 holds the router's numbered databases.
@@ -141,6 +143,9 @@ impl Detector {
             if self.is_named(name) {
                 self.add(Library::Other, key.clone(), Vec::new());
             }
+            if name.starts_with(names::RQ_QUEUE) {
+                self.add(Library::Rq, key.clone(), Vec::new());
+            }
             for register in names::registers_of(name) {
                 let stored = key.sibling(&[prefix, &register]);
                 // `see` takes a key with BullMQ's default name for proof, which a guessed name is not.
@@ -165,7 +170,13 @@ impl Detector {
                 if was_found {
                     seen.at = now;
                 }
-                was_found || (*library == Library::Other && now - seen.at < OTHER_KEPT_MS)
+                seen.is_missed = !was_found;
+                match library {
+                    // After a flush, a running producer does not bind its queues again.
+                    Library::Celery => true,
+                    Library::Other => now - seen.at < OTHER_KEPT_MS,
+                    _ => was_found,
+                }
             });
         }
         self.overfull = [std::mem::take(&mut self.overfull[1]), BTreeSet::new()];
@@ -211,7 +222,13 @@ impl Detector {
         let prefix = self.split(key.db, &key.name).0.len();
         let queues = self.known.entry(library).or_default();
         if !is_too_long {
-            queues.insert(Queue { library, key, detail, prefix }, Seen { is_in_pass: true, at: 0 });
+            let seen = Seen { is_in_pass: true, is_missed: false, at: 0 };
+            // A new separator replaces the old one.
+            queues.retain(|known, seen| !(seen.is_missed && known.key == key));
+            queues.insert(Queue { library, key, detail, prefix }, seen);
+        }
+        if queues.len() > QUEUES_MAX {
+            _ = queues.extract_if(.., |_, seen| seen.is_missed).next();
         }
         if is_too_long || (queues.len() > QUEUES_MAX && queues.pop_last().is_some()) {
             self.overfull[1].insert(library);

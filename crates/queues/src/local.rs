@@ -82,7 +82,10 @@ fn answer(value: Option<ValueRef<'_>>, ask: Ask) -> Option<Answer> {
             Answer::Texts(short.map(|it| it.to_vec()).collect())
         }
         (Ask::Element(index), Some(ValueRef::List(list))) => text(list.get(index)?.elem())?,
-        (Ask::Lowest, Some(ValueRef::Zset(zset))) => text(zset.iter().next()?.0)?,
+        (Ask::Lowest(count), Some(ValueRef::Zset(zset))) => {
+            let short = zset.iter().take(count).filter(|(it, _)| it.len() <= JOB_BYTES_MAX);
+            Answer::Scored(short.map(|(it, score)| (it.to_vec(), score as i64)).collect())
+        }
         (Ask::Field(field), Some(ValueRef::Hash(hash))) => text(hash.get(field.as_bytes())?)?,
         (Ask::Groups, Some(ValueRef::Stream(stream))) => {
             let groups = stream.groups().take(QUEUES_MAX + 1).map(|(name, group)| Group {

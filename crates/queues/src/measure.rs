@@ -6,6 +6,9 @@ use serde::Deserialize;
 
 use crate::{Answer, Ask, Detector, Key, Library, Queue, Store, Waiter};
 
+/// How many of BullMQ's prioritized jobs are searched for the oldest.
+const PRIORITIZED_MAX: usize = 256;
+
 /// The state of one queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
@@ -13,7 +16,7 @@ pub struct Reading {
     pub queue: Queue,
     /// Jobs that no worker has taken. Delayed jobs do not count.
     pub waiting: u64,
-    /// When the job that is next in line was queued, in Unix milliseconds, if it says so.
+    /// When the oldest job was queued or became due, in Unix milliseconds, if it says so.
     pub since: Option<i64>,
 }
 
@@ -24,7 +27,7 @@ impl Reading {
         self.queue.awaited().into_iter().filter_map(|key| waiters.get(&waiter(key))).sum()
     }
 
-    /// How long the next job has waited, in seconds: 0 for an empty queue, and `None` if the library does not record it.
+    /// How long the oldest job has waited, in seconds: 0 for an empty queue, and `None` if the library does not record it.
     pub fn age(&self, now_ms: i64) -> Option<f64> {
         let has_times = !matches!(self.queue.library, Library::Celery | Library::Other);
         let since = self.since.or((has_times && self.waiting == 0).then_some(now_ms))?;
@@ -112,15 +115,20 @@ impl Probe {
                     return Step::Absent;
                 }
                 reading.waiting = lengths().flatten().fold(0, u64::saturating_add);
-                let first = asked.iter().zip(lengths()).find(|(_, length)| *length > Some(0));
-                let Some(((part, length), _)) = first else { return Step::Done };
-                let ask = match (library, length) {
-                    (Library::Bull, Ask::SortedSetLength) => Ask::Lowest,
-                    (Library::Bull | Library::Sidekiq, _) => Ask::Element(-1),
-                    (Library::Rq, _) => Ask::Element(0),
-                    _ => return Step::Done,
-                };
-                questions.push((part.clone(), ask));
+                let filled = asked.iter().zip(lengths()).filter(|(_, length)| *length > Some(0));
+                questions.extend(filled.filter_map(|((part, length), _)| {
+                    let ask = match (library, length) {
+                        (Library::Bull, Ask::SortedSetLength) => Ask::Lowest(PRIORITIZED_MAX),
+                        (Library::Bull | Library::Sidekiq, _) => Ask::Element(-1),
+                        (Library::Rq, _) => Ask::Element(0),
+                        _ => return None,
+                    };
+                    Some((part.clone(), ask))
+                }));
+                // Only a worker moves a delayed job that is due.
+                if library == Library::Bull {
+                    questions.push((key.sibling(&[&key.name, b":delayed"]), Ask::Lowest(1)));
+                }
                 Step::Next
             }
             (Step::Next, [Answer::Text(job)]) if library == Library::Sidekiq => {
@@ -132,26 +140,30 @@ impl Probe {
                 questions.push((job, Ask::Field("enqueued_at")));
                 Step::Time
             }
-            // Before version 5, BullMQ woke its workers with this entry, which is no job.
-            (Step::Next, [Answer::Text(id)]) if id.starts_with(b"0:") => {
-                reading.waiting -= 1;
-                Step::Done
-            }
-            (Step::Next, [Answer::Text(id)]) => {
-                let job = key.sibling(&[&key.name, b":", id]);
-                let fields = ["timestamp", "delay", "processedOn"];
-                questions.extend(fields.map(|field| (job.clone(), Ask::Field(field))));
+            (Step::Next, [heads @ .., delayed]) if library == Library::Bull => {
+                // The score is the due time, followed by 12 bits that order equal times.
+                if let Answer::Scored(first) = delayed {
+                    reading.since = first.first().map(|(_, score)| score >> 12);
+                }
+                for id in heads.iter().filter_map(first_added) {
+                    // Before version 5, BullMQ woke its workers with this entry, which is no job.
+                    if id.starts_with(b"0:") {
+                        reading.waiting -= 1;
+                        continue;
+                    }
+                    let job = key.sibling(&[&key.name, b":", id]);
+                    let fields = ["timestamp", "delay", "processedOn"];
+                    questions.extend(fields.map(|field| (job.clone(), Ask::Field(field))));
+                }
                 Step::Time
             }
             (Step::Time, [time]) => {
                 reading.since = time.text().and_then(rq_time);
                 Step::Done
             }
-            (Step::Time, [added, delay, tried]) => {
-                let [added, delay, tried] =
-                    [added, delay, tried].map(|it| it.text().and_then(stdx::parse_i64));
-                // A job that is retried has waited only since its last attempt.
-                reading.since = tried.or(added).map(|at| at.saturating_add(delay.unwrap_or(0)));
+            (Step::Time, _) => {
+                let times = answers.as_chunks().0.iter().filter_map(bull_time);
+                reading.since = times.chain(reading.since).min();
                 Step::Done
             }
             (Step::Entries(counts), [Answer::Entries(count, first)]) => {
@@ -165,6 +177,20 @@ impl Probe {
             _ => Step::Done,
         }
     }
+}
+
+/// The ID of the oldest job in one of BullMQ's lists or sets. The low 32 bits of a priority's score count the additions.
+fn first_added(answer: &Answer) -> Option<&[u8]> {
+    match answer {
+        Answer::Scored(jobs) => Some(&jobs.iter().min_by_key(|(_, score)| *score as u32)?.0),
+        _ => answer.text(),
+    }
+}
+
+fn bull_time(fields: &[Answer; 3]) -> Option<i64> {
+    let [added, delay, tried] = fields.each_ref().map(|it| it.text().and_then(stdx::parse_i64));
+    // A job that is retried has waited only since its last attempt.
+    tried.or(added).map(|at| at.saturating_add(delay.unwrap_or(0)))
 }
 
 fn sidekiq_time(job: &[u8]) -> Option<i64> {

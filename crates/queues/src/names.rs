@@ -9,6 +9,8 @@ const KOMBU_BINDING: &[u8] = b"_kombu.binding.";
 const KOMBU_SEPARATOR: &[u8] = b"\x06\x16";
 /// Kombu clamps a message's priority to this.
 const KOMBU_PRIORITY_MAX: u8 = 9;
+/// Begins the key of each of RQ's queues.
+pub(crate) const RQ_QUEUE: &[u8] = b"rq:queue:";
 /// Matches the lists in which Celery's workers answer `inspect` and `control`.
 pub const REPLY_LIST_PATTERN: &str = "*.reply.celery.pidbox*";
 
@@ -74,7 +76,7 @@ impl Queue {
     pub fn name(&self) -> &[u8] {
         let start: &[u8] = match self.library {
             Library::Bull => b"bull:",
-            Library::Rq => b"rq:queue:",
+            Library::Rq => RQ_QUEUE,
             Library::Sidekiq => b"queue:",
             Library::Celery | Library::Stream | Library::Other => b"",
         };

@@ -57,7 +57,9 @@ fn command(key: &Key, ask: Ask) -> (&'static str, Vec<Vec<u8>>) {
         Ask::SortedSetLength => ("zcard", vec![]),
         Ask::Members(count) => ("srandmember", vec![count.to_string()]),
         Ask::Element(index) => ("lindex", vec![index.to_string()]),
-        Ask::Lowest => ("zrange", vec!["0".into(), "0".into()]),
+        Ask::Lowest(count) => {
+            ("zrange", vec!["0".into(), (count - 1).to_string(), "WITHSCORES".into()])
+        }
         Ask::Field(field) => ("hget", vec![field.into()]),
         Ask::Groups => ("xinfo|groups", vec![]),
         Ask::After(id, count) => {
@@ -96,7 +98,13 @@ fn answer(ask: Ask, reply: &Value) -> Option<Answer> {
             reply.as_array()?.iter().filter_map(Value::as_bytes).map(Vec::from).collect(),
         ),
         Ask::Element(_) | Ask::Field(_) => Answer::Text(reply.as_bytes()?.to_vec()),
-        Ask::Lowest => Answer::Text(reply.as_array()?.first()?.as_bytes()?.to_vec()),
+        Ask::Lowest(_) => {
+            let member = |pair: &[Value]| {
+                let score: f64 = str::from_utf8(pair[1].as_bytes()?).ok()?.parse().ok()?;
+                Some((pair[0].as_bytes()?.to_vec(), score as i64))
+            };
+            Answer::Scored(reply.as_array()?.chunks_exact(2).filter_map(member).collect())
+        }
         Ask::Groups => Answer::Groups(reply.as_array()?.iter().filter_map(group).collect()),
         Ask::After(..) => {
             let entries = reply.as_array()?;

@@ -40,8 +40,8 @@ pub enum Ask {
     Members(usize),
     /// [`Answer::Text`]: the element of a list at this index.
     Element(i64),
-    /// [`Answer::Text`]: the member of a sorted set with the lowest score.
-    Lowest,
+    /// [`Answer::Scored`]: at most so many members of a sorted set, from the lowest score.
+    Lowest(usize),
     /// [`Answer::Text`]: a field of a hash.
     Field(&'static str),
     /// [`Answer::Groups`]
@@ -72,6 +72,8 @@ pub enum Answer {
     Text(Vec<u8>),
     /// Several values.
     Texts(Vec<Vec<u8>>),
+    /// Members, each with the whole part of its score.
+    Scored(Vec<(Vec<u8>, i64)>),
     /// The groups of a stream.
     Groups(Vec<Group>),
     /// How many entries there are, and the time in the first one's ID.

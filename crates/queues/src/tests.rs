@@ -149,7 +149,7 @@ fn celery_is_counted_with_any_priorities_separator_and_prefix() {
 }
 
 #[test]
-fn the_other_libraries_tell_how_long_the_next_job_has_waited() {
+fn the_other_libraries_tell_how_long_the_oldest_job_has_waited() {
     let mut data = Data::new(&[
         "SADD rq:queues rq:queue:low rq:queue:none",
         "RPUSH rq:queue:low first second",
@@ -179,6 +179,41 @@ fn the_other_libraries_tell_how_long_the_next_job_has_waited() {
             "Sidekiq 0 old 2 3",
         ]
     );
+}
+
+#[test]
+fn bullmq_tells_the_age_of_overtaken_and_overdue_jobs() {
+    let mut data = Data::new(&[
+        "HSET bull:a:meta version 5",
+        "LPUSH bull:a:wait plain",
+        "ZADD bull:a:prioritized 21474836481 overtaken 4294967298 urgent",
+        "HSET bull:a:overtaken timestamp 1799999991000",
+        "HSET bull:a:urgent timestamp 1799999999000",
+        "HSET bull:a:plain timestamp 1799999998000",
+    ]);
+    for (queue, due) in [("due", NOW - 4500), ("later", NOW + 1000)] {
+        data.line(&format!("HSET bull:{queue}:meta version 5"));
+        data.line(&format!("ZADD bull:{queue}:delayed {} job", due * 4096 + 7));
+    }
+    assert_eq!(
+        data.queues(false, &[]),
+        ["BullMQ 0 a 3 9", "BullMQ 0 due 0 4.5", "BullMQ 0 later 0 0"]
+    );
+}
+
+#[test]
+fn a_celery_queue_outlasts_a_flush_until_its_place_is_needed() {
+    let bind = |name: &str| format!(r#"SADD _kombu.binding.{name} "k\x06\x16\x06\x16{name}""#);
+    let (mut data, mut detector) = (Data::new(&[&bind("mail")]), Detector::new(false));
+    data.pass(&mut detector, 0);
+    data.line("FLUSHDB");
+    data.pass(&mut detector, 1);
+    data.line("LPUSH mail a b");
+    assert_eq!(show(&data.pass(&mut detector, i64::MAX)[0]), "Celery 0 mail 2 -");
+    (0..QUEUES_MAX).for_each(|number| data.line(&bind(&format!("z{number:03}"))));
+    let readings = data.pass(&mut detector, i64::MAX);
+    assert_eq!((readings.len(), readings[0].queue.name()), (QUEUES_MAX, &b"z000"[..]));
+    assert!(!detector.is_overfull(Library::Celery));
 }
 
 #[test]
@@ -254,12 +289,13 @@ fn waiters_reveal_their_queues_without_a_pass() {
         (waiter("s", Some("g")), 4),
         (waiter("s", Some("other")), 9),
         (waiter("jobs", None), 5),
+        (waiter("rq:queue:unused", None), 6),
     ]);
     let mut detector = Detector::new(false);
     detector.set_patterns(["jobs"]);
     detector.see_waiters(&mut data.local(), waiters.keys()).unwrap();
     let readings = detector.read(&mut data.local(), |_| true).unwrap();
-    assert_eq!(readings.iter().map(|it| it.workers(&waiters)).collect::<Vec<_>>(), [3, 2, 4, 5]);
+    assert_eq!(readings.iter().map(|it| it.workers(&waiters)).collect::<Vec<_>>(), [3, 2, 6, 4, 5]);
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub fn metrics(node: &Node, user: &[u8], shard: &str, out: &mut Metrics) {
         let help = "Idle workers that are blocked on the queue.";
         out.gauge("redoubt_queue_blocked_workers", help, &labels, *workers as f64);
         if let Some(age) = reading.age(now) {
-            let help = "How long the job that is next in line has waited.";
+            let help = "How long the oldest job has waited.";
             out.gauge("redoubt_queue_oldest_job_age_seconds", help, &labels, age);
         }
     }

@@ -35,7 +35,7 @@ pub struct QueueView {
     db: u32,
     node: String,
     depth: u64,
-    /// Seconds for which the next job has waited, if it says so.
+    /// Seconds for which the oldest job has waited, if it says so.
     age: Option<f64>,
     /// Jobs per second over the last minute; `None` until there are two readings.
     growth: Option<f64>,
@@ -108,7 +108,7 @@ impl Queues {
                 db: queue.db(),
                 node: node.into(),
                 depth,
-                age: reading.age(now).filter(|_| depth > 0),
+                age: reading.age(now).filter(|age| depth > 0 || *age > 0.0),
                 growth: (now > then)
                     .then(|| (depth as f64 - before as f64) * 1000.0 / (now - then) as f64),
                 depths: depths.iter().map(|(_, depth)| *depth).collect(),
