@@ -144,6 +144,8 @@ def begin_cutover(machine):
 def wait_fence(old):
     connection = old.raw()
     wait_until(lambda: connection.command("ROLE")[0] == b"slave", "the source is fenced", SETTLE, 0.001)
+    # Redis may send that reply before the machine's, but has sent both when it reads again.
+    connection.command("ROLE")
 
 
 @FULL

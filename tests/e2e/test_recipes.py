@@ -215,7 +215,13 @@ def test_the_machines_serve_while_the_backups_share_is_away(world):
     """A bind mount stands in for NFS. Its server is down while `export` is missing."""
     (export := world.dir / "server/export").mkdir(parents=True)
     group = NodeUnits(world, shared=export.parent)
+    for machine in group.machines:
+        # The machines share one tree of cgroups. A unit that is running would keep its slice.
+        drop_ins = "/etc/systemd/system/redoubt-node.service.d"
+        own = f"[Service]\nSlice=node{machine.pid}.slice\n"
+        machine.run(f"mkdir -p {drop_ins}; cat > {drop_ins}/slice.conf; systemctl daemon-reload", own)
     group.start()
+    assert f"/node{group.shell.pid}.slice/" in group.shell.run("systemctl show -P ControlGroup redoubt-node")
     _, recipe = blocks("docs/guide/backups.md", "A shared directory")
     unit = "[Unit]\nAssertPathExists=/shared/export\n[Mount]\nWhat=/shared/export\nWhere=/mnt/backups\nOptions=bind\n"
 
@@ -226,11 +232,8 @@ def test_the_machines_serve_while_the_backups_share_is_away(world):
         wait_output(group.shell, f"{group.login}\nredoubt cli set {key} 1", "OK")
 
     for machine in group.machines:
-        # The machines share one tree of cgroups.
         own = f"{unit}Slice=share{machine.pid}.slice\n"
         machine.run("cat > /etc/systemd/system/mnt-backups.mount; systemctl start mnt-backups.mount", own)
-        drop_ins = "/etc/systemd/system/redoubt-node.service.d"
-        machine.run(f"mkdir -p {drop_ins}; cat > {drop_ins}/slice.conf", f"[Service]\nSlice=node{machine.pid}.slice\n")
         machine.run(recipe.body)
         group.wait_whole()
     wait_backed_up(group.shell, "redoubt backup list /mnt/backups/orders")

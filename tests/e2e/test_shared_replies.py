@@ -35,13 +35,14 @@ def test_long_strings_arrive_whole_and_in_order(world, shape):
         reader = connect(master, port)
         for key, value in list(values.items()) * 5:
             assert reader.command("GET", key) == value
-        # The reader is late, and the strings change after their GETs have run.
         keys = rng.choices(list(values), k=8)
         due = gets() + len(keys)
         reader.send(b"".join(encode("GET", key) + encode("ECHO", key) for key in keys) + encode("SET", "done", port))
-        wait_until(lambda due=due: gets() == due, "the GETs have run")
-        for key in values:
-            writer.command("SETRANGE", key, 200_000, b"changed by %d" % port)
+        # The strings change after their GETs have run. With shards, the router holds GETs back for a late reader.
+        if shape == "one":
+            wait_until(lambda due=due: gets() == due, "the GETs have run")
+            for key in values:
+                writer.command("SETRANGE", key, 200_000, b"changed by %d" % port)
         for key in keys:
             assert [reader.read(), reader.read()] == [values[key], key.encode()]
         assert reader.read() == b"OK"
