@@ -97,8 +97,19 @@ impl Index {
             !self.source.is_cluster
                 || claims.any(|it| it.from < gap.from && !it.slots.owned.is_empty())
         };
-        let between =
-            between.filter(|gap| gap.from <= gap.to && Some(gap.to) < newest && has_begun(gap));
+        // The chain of a master without slots can be the evidence for a moment, and may trail the others by a commit.
+        let awaits_evidence = |gap: &Gap| {
+            let is_empty =
+                |chain: &Chain| chain.claims.last().is_some_and(|it| it.slots.owned.is_empty());
+            newest <= Some(gap.from.saturating_add(super::timeline::TOGETHER_MS))
+                && self
+                    .chains
+                    .iter()
+                    .any(|it| it.idle_ms == 0 && it.end() == gap.from - 1 && is_empty(it))
+        };
+        let between = between.filter(|gap| {
+            gap.from <= gap.to && Some(gap.to) < newest && has_begun(gap) && !awaits_evidence(gap)
+        });
         let mut gaps = Vec::from_iter(between.chain(hidden));
         gaps.sort_by_key(|gap| gap.to);
         gaps.dedup_by_key(|gap| gap.to);

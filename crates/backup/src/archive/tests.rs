@@ -404,6 +404,18 @@ fn a_slot_has_no_gap_although_its_masters_show_the_move_at_other_times() {
 }
 
 #[test]
+fn a_moment_is_no_gap_while_the_chain_of_an_empty_master_may_still_reach_it() {
+    let gaps = |until, idle_ms| {
+        let (half, all) = (Some((0, 49)), Some((0, 99)));
+        let owner = one_of_three(0, &[(100, half), (600, all), (until, all)]);
+        let empty = |serial, to| one_of_three(serial, &[(400, None), (to, None)]);
+        index(vec![owner, Chain { idle_ms, ..empty(1, 550) }, empty(2, 610)]).gaps()
+    };
+    let gap = vec![Gap { from: 551, to: 599 }];
+    assert_eq!([gaps(610, 0), gaps(610, 1), gaps(9000, 0)], [vec![], gap.clone(), gap]);
+}
+
+#[test]
 fn a_shard_that_gave_slots_to_an_unfollowed_one_is_not_its_successor() {
     let taker = shard(0, &[(100, (90, 99), None), (200, (50, 99), None), (3000, (50, 99), None)]);
     let giver = shard(1, &[(100, (0, 89), None), (200, (0, 49), None), (5000, (0, 49), None)]);

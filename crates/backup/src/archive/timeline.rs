@@ -15,7 +15,7 @@ use super::index::Index;
 
 const SLOTS: u16 = keyspace::SLOTS;
 /// Shards that are followed together end within this time, unless their clocks differ or one of them lags.
-const TOGETHER_MS: i64 = 5000;
+pub(super) const TOGETHER_MS: i64 = 5000;
 
 /// How to rebuild one moment.
 pub struct Point<'a> {
