@@ -55,12 +55,6 @@ fn unshared(page: &mut Option<Page>) -> &mut [u8; PAGE_SIZE] {
     page.as_mut().and_then(Arc::get_mut).expect("nobody else has the page")
 }
 
-impl stdx::Pieces for PagedStr {
-    fn slices(&self) -> Vec<&[u8]> {
-        self.pieces().collect()
-    }
-}
-
 impl PagedStr {
     /// An empty string.
     pub fn new() -> PagedStr {

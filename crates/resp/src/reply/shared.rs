@@ -25,6 +25,7 @@ impl Reply {
     }
 
     /// Writes a bulk string of `len` bytes without copying it. False if the caller has to copy it.
+    #[inline]
     pub fn share_bulk(&mut self, len: usize, body: impl FnOnce() -> Box<dyn Pieces>) -> bool {
         if !self.may_share || self.shared.is_some() || !BYTES.contains(&len) {
             return false;

@@ -8,6 +8,17 @@ enum StrMut<'a> {
     Paged(&'a mut PagedStr),
 }
 
+/// The bytes of a long string, which an entry's clone shares. Other values have none.
+impl stdx::Pieces for Entry {
+    fn slices(&self) -> Vec<&[u8]> {
+        match self.value() {
+            ValueRef::Str(StrRef::Bytes(bytes)) if !bytes.is_empty() => vec![bytes],
+            ValueRef::Str(StrRef::Paged(text)) => text.pieces().collect(),
+            _ => Vec::new(),
+        }
+    }
+}
+
 /// Strings.
 impl Entry {
     /// Replaces the value by a string; `keep_stamp` keeps the stamp, else it is removed. A string

@@ -21,13 +21,19 @@ pub const GET: Command<DataFn> = Command::new(
 );
 
 fn get(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    match ctx.keys.string(args.at(1))? {
-        // Where no command may block, the reply is part of a larger one, which may have to be stored.
-        Some(structures::StrRef::Paged(pages))
-            if ctx.env.may_block
-                && ctx.reply.share_bulk(pages.len(), || Box::new(pages.clone())) => {}
-        Some(text) => bulk_str(ctx.reply, text),
-        None => ctx.reply.null(),
+    let Some(entry) = ctx.keys.read(args.at(1)) else {
+        ctx.reply.null();
+        return Ok(Effect::None);
+    };
+    let structures::ValueRef::Str(text) = entry.value() else {
+        return Err(keyspace::WrongType.into());
+    };
+    // Where no command may block, the reply is part of a larger one, which may have to be stored.
+    let is_shared = !matches!(text, structures::StrRef::Int(_))
+        && ctx.env.may_block
+        && ctx.reply.share_bulk(text.len(), || Box::new(entry.clone()));
+    if !is_shared {
+        bulk_str(ctx.reply, text);
     }
     Ok(Effect::None)
 }
