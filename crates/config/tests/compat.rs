@@ -128,6 +128,14 @@ fn names_defaults_and_mutability() {
 }
 
 #[test]
+fn a_commandlog_threshold_accepts_any_text() {
+    for (word, bytes) in [("0", 0), ("1kb", 1024), ("-1", -1), ("-5", -1), ("off", -1), ("", -1)] {
+        let config = set(&Config::default(), &["commandlog-reply-larger-than", word]).unwrap();
+        assert_eq!(config.commandlog_reply_larger_than, bytes, "{word}");
+    }
+}
+
+#[test]
 fn names_are_unique() {
     let mut names: Vec<&str> = DIRECTIVES.iter().flat_map(Directive::names).collect();
     let count = names.len();
