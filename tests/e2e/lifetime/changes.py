@@ -1,6 +1,5 @@
 """Actions on users, settings and data."""
 
-from backup_support import now
 from lifetime.backups import read_data
 from lifetime.plan import ANY_PHASE, action
 
@@ -95,10 +94,6 @@ def rewrite(life, step):
     for machine in life.machines if step.whether("everywhere") else [life.choose_machine(step)]:
         reply = machine.at(machine.data_port, "BGREWRITEAOF", login=[life.passwords["default"]])
         assert reply.startswith("Background") or "already in progress" in reply
-    # A base of commands keeps none of the log, so a restart may then leave a gap (see docs/reference/guarantees.md).
-    setting = machine.at(machine.data_port, "CONFIG", "GET", "aof-use-rdb-preamble", login=[life.passwords["default"]])
-    if setting[1] == "no" and not life.fleet.source:
-        life.backups.wait_past(now())
 
 
 @action(2)
