@@ -140,7 +140,7 @@ impl Node {
             false => NextLook { at_us: now + LOOK_US, at_input: input + LOOK_BYTES },
         };
         // After eviction, which may have freed some.
-        let free = self.free_memory();
+        let free = self.recent_free_memory(&settings.memory);
         fits && free >= 0
     }
 

@@ -29,6 +29,8 @@ pub struct Notes {
     pub now: Now,
     /// What it says of its memory.
     pub memory: MemoryFacts,
+    /// Resident bytes beyond those in use.
+    pub fragmentation: u64,
     /// Calls, in order.
     pub calls: Vec<String>,
     /// The text of the configuration file.
@@ -87,6 +89,9 @@ impl Host for FakeHost {
     }
     fn used_memory(&self) -> u64 {
         self.memory().used_memory
+    }
+    fn resident_memory(&self) -> u64 {
+        self.used_memory() + lock(&self.0).fragmentation
     }
     fn purge_memory(&self) {
         self.note("purge".into());

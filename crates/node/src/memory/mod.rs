@@ -7,6 +7,7 @@
 //! 2. Near the hard limit, buffers give way in the order of [`Buffer`]. Writes stop last, when only the reserve is left.
 //!
 //! The second rule looks at the memory that is free at the moment, so nothing is refused that would have fitted.
+//! It needs the resident memory, which only a measurement shows. The workers measure as requests arrive, so a late cron does no harm.
 
 mod backlog;
 mod defrag;
@@ -26,6 +27,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 /// Requests and replies below this size are never refused for their size.
 const LARGE_BYTES: usize = 256 << 10;
+
+/// Between two measurements, requests bring at most this fraction of the memory that is left.
+const UNMEASURED_DIVISOR: u64 = 16;
 
 /// [`Node::free_memory`] without a hard limit.
 const UNLIMITED: i64 = i64::MAX / 4;
@@ -116,6 +120,8 @@ pub(crate) struct Memory {
     limit: Mutex<MemoryLimit>,
     /// Resident bytes beyond those in use, at the last measurement.
     overhead: AtomicU64,
+    /// The bytes of all requests until then.
+    measured_input: AtomicU64,
     /// The last result of [`Node::free_memory`].
     free: AtomicI64,
     /// Since when that is negative, monotonic microseconds; 0 = it is not.
@@ -133,6 +139,7 @@ impl Default for Memory {
         Memory {
             limit: Mutex::default(),
             overhead: AtomicU64::new(0),
+            measured_input: AtomicU64::new(0),
             free: AtomicI64::new(UNLIMITED),
             short_since_us: AtomicU64::new(0),
             limits_replicas: AtomicBool::new(false),
@@ -197,6 +204,26 @@ impl Node {
             gauge.note_resident(bytes);
         }
         self.memory.overhead.store(bytes.saturating_sub(self.host.used_memory()), Relaxed);
+        self.memory.measured_input.store(self.input_bytes(), Relaxed);
+    }
+
+    fn input_bytes(&self) -> u64 {
+        self.stats.sum(|worker| &worker.net_input)
+    }
+
+    /// [`Node::free_memory`], after a new measurement if many requests have come since the last. A cache that evicts as much
+    /// as it stores still grows, because the freed blocks stay resident.
+    pub(crate) fn recent_free_memory(&self, budget: &MemoryBudget) -> i64 {
+        let free = self.free_memory();
+        let unmeasured = self.input_bytes().abs_diff(self.memory.measured_input.load(Relaxed));
+        if unmeasured < (free.max(0) as u64 + budget.reserve()) / UNMEASURED_DIVISOR {
+            return free;
+        }
+        self.note_resident(self.host.resident_memory());
+        match self.free_memory() {
+            ..0 => self.measure_free_memory(),
+            free => free,
+        }
     }
 
     /// Bytes up to the hard limit, less the reserve. Writes wait, or are refused, while it is negative.

@@ -3,6 +3,7 @@
 use super::MemoryLimit;
 use crate::lock;
 use crate::testkit::Kit;
+use std::sync::atomic::Ordering::Relaxed;
 
 const LIMIT: u64 = 8 << 20;
 
@@ -107,4 +108,24 @@ fn an_old_measurement_refuses_no_request() {
     lock(&kit.notes).memory.used_memory = 0;
     kit.node.note_resident(LIMIT);
     assert!(kit.node.free_memory() < 0 && kit.node.has_memory_for(1 << 20));
+}
+
+#[test]
+fn writes_stop_at_the_limit_although_no_cron_measures() {
+    let mut kit = Kit::new(|_| {});
+    kit.node.set_memory_limit(MemoryLimit {
+        container: Some(64 << 20),
+        physical: 1 << 30,
+        swap: 0,
+    });
+    let step = 64 << 10;
+    loop {
+        kit.node.stats.workers[0].net_input.fetch_add(step, Relaxed);
+        if kit.line("SET key value").starts_with("-OOM") {
+            break;
+        }
+        lock(&kit.notes).fragmentation += step;
+        assert!(kit.node.host.resident_memory() < 59 << 20, "half a megabyte into the reserve");
+    }
+    assert!(kit.node.host.resident_memory() > 58 << 20);
 }
