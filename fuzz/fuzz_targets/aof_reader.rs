@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use persistence::aof::{AofEvent, AofReader, History, Manifest, Seal, history, link};
+use persistence::aof::{AofEvent, AofReader, History, Manifest, Seal, history, link, stream_end};
 use std::io::Cursor;
 
 fuzz_target!(|input: (u8, &[u8])| {
@@ -39,6 +39,7 @@ fuzz_target!(|input: (u8, &[u8])| {
             }
             Ok(AofEvent::Annotation(line)) => {
                 assert_eq!(line.first(), Some(&b'#'));
+                assert!(stream_end::parse(line).is_none_or(|part| part.len() < line.len()));
                 if let Some(history) = History::parse(line) {
                     let mut again = Vec::new();
                     history.push_to(&mut again);

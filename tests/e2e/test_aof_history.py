@@ -2,11 +2,12 @@
 
 import os
 import re
+import shutil
 import subprocess
 
 import pytest
 
-from files import data_of, parts, rewrite, wait_aof_complete, wait_persistence
+from files import data_of, folder, parts, rewrite, wait_aof_complete, wait_persistence
 from harness import PRODUCT, encode, fill_with_everything, program, same_data, wait_until
 
 pytestmark = pytest.mark.redoubt_only
@@ -73,8 +74,8 @@ def test_a_killed_master_goes_on_by_partial_sync(world, policy, preamble):
     same_data(master, *replicas)
 
 
-@pytest.mark.parametrize(("policy", "rewrites"), [("always", False), ("everysec", False), ("everysec", True)])
-def test_a_killed_master_has_a_backlog_again(world, policy, rewrites):
+@pytest.mark.parametrize(("policy", "base"), [("always", None), ("everysec", None), ("everysec", "rdb"), ("everysec", "commands")])
+def test_a_killed_master_has_a_backlog_again(world, policy, base):
     """The file has the stream's own bytes: a replica that was behind when the master died goes on from where it was."""
     master = world.server(PRODUCT, "appendonly yes", f"appendfsync {policy}", "repl-ping-replica-period 1",
                           "repl-backlog-size 16mb", name="master")
@@ -95,7 +96,8 @@ def test_a_killed_master_has_a_backlog_again(world, policy, rewrites):
     client.publish("channel", "message")
     with client.pipeline(transaction=True) as pipe:
         pipe.setex("result", 1000, "x" * 500).publish("result", "y" * 5000).execute()
-    if rewrites:
+    if base:
+        master.cmd("CONFIG", "SET", "aof-use-rdb-preamble", "yes" if base == "rdb" else "no")
         rewrite(master)
     offset = master.offset()
     wait_until(lambda: master.offset() > offset, "a keepalive lies between")
@@ -323,3 +325,16 @@ def test_no_message_falls_between_a_base_and_its_part(world):
                 assert base + messages + len(re.sub(rb"#.*\n", b"", before)) == int(reached)
         finally:
             publishers.kill()
+
+
+def test_redis_skips_the_backlog_in_a_base_of_commands(world):
+    master = world.server(PRODUCT, "appendonly yes", "aof-use-rdb-preamble no", name="master")
+    world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", name="replica").wait_link_up()
+    master.client().set("key", bytes(range(256)) * 40)
+    rewrite(master)
+    assert parts(master, "base")[-1].read_bytes().count(b"#STREAM:") > 10
+    digest = master.digest()
+    master.stop()
+    reader = world.server("redis", "appendonly yes", name="reader", start=False)
+    shutil.copytree(folder(master), folder(reader))
+    assert reader.start().digest() == digest

@@ -3,7 +3,7 @@
 //!
 //! A part is a run of commands in multibulk form, with lines between them that begin with `#`:
 //! `#TS:<Unix seconds>` (Redis 7.0, `aof-timestamp-enabled`) and ours, see [`seal`],
-//! [`history`], [`link`], [`padding`] and [`unsynced`]. The base part may be an RDB instead.
+//! [`history`], [`link`], [`padding`], [`stream_end`] and [`unsynced`]. The base part may be an RDB instead.
 
 pub mod history;
 pub mod link;
@@ -12,6 +12,7 @@ pub mod padding;
 pub mod reader;
 pub mod rewrite;
 pub mod seal;
+pub mod stream_end;
 pub mod unsynced;
 
 pub use history::{Difference, History, stream_command, stream_messages};

@@ -17,7 +17,7 @@ use node::{AofState, Export, Node};
 use os::memory::{Apart, allocate_apart};
 use os::mpsc::{Receiver, Sender};
 use os::time::Instant;
-use persistence::aof::{History, Link, Seal, link};
+use persistence::aof::{History, Link, Seal, link, stream_end};
 use persistence::rdb::{
     EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_EXTENDED_STREAMS, VERSION_FIELD_TIMES,
 };
@@ -327,9 +327,9 @@ fn write_commands(
     give_up: &dyn Fn() -> bool,
     at_cut: AtCut<'_>,
 ) -> io::Result<SyncedFile> {
-    let mut functions = Vec::new();
+    let (mut mark, mut functions) = (None, Vec::new());
     begin_pass(node, None, encoder::COMMANDS, || {
-        at_cut();
+        mark = at_cut().or_else(|| Some(node.log().mark_snapshot(false)));
         functions = node.function_sources();
     });
     let mut sink =
@@ -339,6 +339,11 @@ fn write_commands(
             sink.put(format!("#TS:{}\r\n", node.now().unix().secs()).as_bytes())?;
         }
         sink.put(link.line().as_bytes())?;
+        if let Some(mark) = mark.filter(|mark| mark.has_backlog) {
+            with_stream_end(node, history_at(&mark), |parts| {
+                stream_end::lines(parts).try_for_each(|line| sink.put(line.as_bytes()))
+            })?;
+        }
         for source in &functions {
             sink.put_command(&[b"FUNCTION", b"LOAD", source])?;
         }
@@ -484,11 +489,7 @@ fn write_rdb_from<W: Outlet>(
     let options = EncodeOptions { version, compress };
     let mut stream = RdbStream::new(output, options, settings.config.rdbchecksum);
     let mark = mark.expect("the mark is taken when the pass begins");
-    let history = (mark.has_backlog || for_replicas).then(|| HistoryMark {
-        replid: mark.ids.replid,
-        offset: mark.offset,
-        stream_db: mark.stream_db.unwrap_or(0),
-    });
+    let history = (mark.has_backlog || for_replicas).then(|| history_at(&mark));
     started(mark);
     let result = (|| {
         write_aux(node, &mut stream, history, how.aof_base)?;
@@ -532,15 +533,8 @@ fn write_aux<W: Write>(
     match history {
         None => {}
         // A base is loaded together with what was written after it, so its offset would be too low for Redis's fields.
-        Some(HistoryMark { replid, offset, stream_db: db }) if aof_base.is_some() => {
-            let tail = stream_before(node, offset).unwrap_or_default();
-            let bytes: u64 = tail.iter().map(|chunk| chunk.len() as u64).sum();
-            let verbatim = offset - bytes >= node.log().stats().public_from;
-            let history = History { id: *replid.as_bytes(), offset, db, verbatim };
-            let head = tail::aux_head(&history);
-            let mut parts = vec![&head[..]];
-            parts.extend(tail.iter().map(|chunk| &chunk[..]));
-            stream.aux_in_parts(tail::AUX, &parts)?;
+        Some(history) if aof_base.is_some() => {
+            with_stream_end(node, history, |parts| stream.aux_in_parts(tail::AUX, parts))?;
         }
         Some(HistoryMark { replid, offset, stream_db }) => {
             stream.aux_int(b"repl-stream-db", stream_db.into())?;
@@ -549,6 +543,26 @@ fn write_aux<W: Write>(
         }
     }
     stream.aux_int(b"aof-base", i64::from(aof_base.is_some()))
+}
+
+fn history_at(mark: &SnapshotMark) -> HistoryMark {
+    let stream_db = mark.stream_db.unwrap_or(0);
+    HistoryMark { replid: mark.ids.replid, offset: mark.offset, stream_db }
+}
+
+/// Gives `write` the parts of what a base tells of the stream: the value of [`tail::AUX`].
+fn with_stream_end(
+    node: &Node,
+    HistoryMark { replid, offset, stream_db: db }: HistoryMark,
+    write: impl FnOnce(&[&[u8]]) -> io::Result<()>,
+) -> io::Result<()> {
+    let tail = stream_before(node, offset).unwrap_or_default();
+    let bytes: u64 = tail.iter().map(|chunk| chunk.len() as u64).sum();
+    let verbatim = offset - bytes >= node.log().stats().public_from;
+    let head = tail::aux_head(&History { id: *replid.as_bytes(), offset, db, verbatim });
+    let mut parts = vec![&head[..]];
+    parts.extend(tail.iter().map(|chunk| &chunk[..]));
+    write(&parts)
 }
 
 /// The most of the replication stream that a base file takes along.

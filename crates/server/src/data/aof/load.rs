@@ -13,7 +13,8 @@ use os::fs::{File, OpenOptions};
 use os::sys;
 use os::time::Instant;
 use persistence::aof::seal::Seal;
-use persistence::aof::{AofError, AofEvent, AofReader, FileInfo, Manifest, padding, unsynced};
+use persistence::aof::{AofError, AofEvent, AofReader, FileInfo, Manifest};
+use persistence::aof::{padding, stream_end, unsynced};
 use persistence::rdb::begins_rdb;
 use std::cell::Cell;
 use std::io::{Read, Seek};
@@ -253,6 +254,8 @@ impl Part<'_> {
         let mut count = 0u64;
         // Commands that failed since the last checksum.
         let mut unverified: Vec<String> = Vec::new();
+        // What a base of commands tells of the stream. It holds once the checksum has confirmed the whole base.
+        let mut base_end: Vec<u8> = Vec::new();
         loop {
             let (before, has_seals) = (reader.offset(), reader.has_seals());
             if count.is_multiple_of(1024) {
@@ -282,10 +285,15 @@ impl Part<'_> {
                     tail.command(reader.item());
                 }
                 Ok(AofEvent::Annotation(line)) => {
+                    base_end.extend(stream_end::parse(line).unwrap_or_default());
+                    tail.line(line);
                     if let Some(seal) = Seal::parse(line) {
                         self.settle(&mut unverified, seal.length > 0)?;
+                        let value = std::mem::take(&mut base_end);
+                        if seal.length > 0 && !value.is_empty() {
+                            tail.begin(&value);
+                        }
                     }
-                    tail.line(line);
                 }
                 Ok(AofEvent::Eof) if multi.is_none() => break,
                 Ok(AofEvent::Eof) => {

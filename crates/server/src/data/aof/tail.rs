@@ -15,7 +15,7 @@
 //! that the commands before it do not reach.
 //!
 //! A rewrite begins a new file. The stream's last bytes before it lie in the new base, in an AUX field
-//! that other servers pass over.
+//! or in annotations, which other servers pass over.
 
 use persistence::aof::{Difference, History, Seal, padding, stream_command, stream_messages};
 use replication::Mark;
