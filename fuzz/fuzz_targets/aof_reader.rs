@@ -21,7 +21,8 @@ fuzz_target!(|input: (u8, &[u8])| {
     }
     let manifest = Manifest::parse(b"file a seq 1 type b\nfile b seq 2 type i\n").unwrap();
     let (base, incr) = bytes.split_at(bytes.len() / 2);
-    let _ = link::check(&manifest, |info| Ok(Cursor::new(if info.seq == 1 { base } else { incr })), 1);
+    let _ =
+        link::check(&manifest, |info| Ok(Cursor::new(if info.seq == 1 { base } else { incr })), 1);
     history::end_of(&mut Cursor::new(bytes)).unwrap();
     // A whole segment with its seal in front, so that the rest is read as a sealed file's.
     let mut file = Vec::new();

@@ -9,7 +9,7 @@ use resp::OwnedArgs;
 fuzz_target!(|input: &[u8]| {
     let mut kit = Kit::default();
     // A string of half a gigabyte is fine, but not for this.
-    kit.env.bulk_max = 1 << 20;
+    (kit.env.bulk_max, kit.env.value_max) = (1 << 20, 1 << 20);
     for line in input.split(|byte| *byte == b'\n').take(50) {
         let Ok(args) = resp::split_args(line) else { continue };
         if args.is_empty() || lookup(&OwnedArgs::from_parts(&args)).is_none() {

@@ -10,7 +10,17 @@ use structures::crc64::crc64;
 use structures::{Hash, Value, ValueRef};
 
 /// Commands for a key of each type: the whole of it first, then changes at both ends and in the middle.
-const COMMANDS: [(&str, &[&str]); 6] = [
+const COMMANDS: [(&str, &[&str]); 8] = [
+    (
+        "ReJSON-RL",
+        &[
+            "JSON.RESP k",
+            "JSON.NUMINCRBY k $..* 1",
+            "JSON.ARRAPPEND k $..* {}",
+            "JSON.DEL k $..[0]",
+        ],
+    ),
+    ("MBbloom--", &["BF.INFO k", "BF.DEBUG k", "BF.MADD k a b c", "BF.SCANDUMP k 1"]),
     (
         "string",
         &[
@@ -102,6 +112,7 @@ const COMMANDS: [(&str, &[&str]); 6] = [
 
 fn run_commands(payload: &[u8]) {
     let mut kit = Kit::default();
+    kit.env.value_max = 1 << 20;
     if kit.run(&[b"RESTORE", &b"k"[..], b"0", payload]).reply != "+OK" {
         return;
     }
@@ -125,6 +136,8 @@ fn run_commands(payload: &[u8]) {
             "XRANGE {} - +",
             "XINFO STREAM {}",
             "XINFO GROUPS {}",
+            "JSON.GET {}",
+            "BF.SCANDUMP {} 0",
         ];
         for command in whole {
             let of = |kit: &mut Kit, key: &str| kit.line(&command.replace("{}", key)).bytes;

@@ -7,7 +7,10 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let text = String::from_utf8_lossy(data);
     assert!(!topology::printable(&text).contains(char::is_control));
     if let Ok(address) = text.parse::<Address>() {
-        assert_eq!(address.to_string().parse::<Address>().map(|again| again.port), Ok(address.port));
+        assert_eq!(
+            address.to_string().parse::<Address>().map(|again| again.port),
+            Ok(address.port)
+        );
     }
     let cluster = ClusterNode::parse_all(&text).unwrap_or_default();
     let map = Topology::of(&cluster.iter().cloned().map(Claim::from).collect::<Vec<_>>());

@@ -75,6 +75,8 @@ pub const CATEGORIES: &[(&str, AclCategories)] = &[
     ("connection", AclCategories::CONNECTION),
     ("transaction", AclCategories::TRANSACTION),
     ("scripting", AclCategories::SCRIPTING),
+    ("json", AclCategories::JSON),
+    ("bloom", AclCategories::BLOOM),
 ];
 
 /// The category of this name, letters of either case.

@@ -431,7 +431,8 @@ fn is_foreign(name: &[u8], catalog: &Catalog) -> bool {
     let container = name.split(|&byte| byte == b'|').next().unwrap_or_default();
     let is_known = commands::unsupported_feature(container).is_some()
         || matches!(container, b"commandlog" | b"hotkeys" | b"clusterscan")
-        || name == b"client|import-source";
+        || name == b"client|import-source"
+        || name.starts_with(b"json.");
     is_known
         && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._-|".contains(byte))
         && catalog.find(&name).is_none()

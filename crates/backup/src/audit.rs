@@ -34,9 +34,7 @@ pub fn lists(store: Arc<dyn Store>, time: Option<i64>) -> Result<BTreeMap<String
                 let slot = stdx::key_hash_slot(key.as_bytes());
                 let holders = point.holders.iter().rfind(|(first, _)| *first <= slot);
                 let rank = holders.and_then(|(_, parts)| parts.iter().position(|it| *it == at));
-                if let Some((rank, list)) =
-                    rank.zip(data.query(db, &["LRANGE", &key, "0", "-1"]).ok())
-                {
+                if let Some((rank, list)) = rank.zip(elements(&mut data, db, &key)) {
                     let (_, name) = Place::of(index.source.is_cluster, db as usize, key.as_bytes());
                     found.insert((std::cmp::Reverse(rank), name.escape_ascii().to_string()), list);
                 }
@@ -44,4 +42,12 @@ pub fn lists(store: Arc<dyn Store>, time: Option<i64>) -> Result<BTreeMap<String
         }
     }
     Ok(found.into_iter().map(|((_, key), list)| (key, list)).collect())
+}
+
+/// Those of a list, or of a JSON document that is an array.
+fn elements(data: &mut Dataset, db: u32, key: &str) -> Option<Value> {
+    data.query(db, &["LRANGE", key, "0", "-1"]).ok().or_else(|| {
+        let nested = data.query(db, &["JSON.RESP", key]).ok()?;
+        Some(Value::Array(nested.as_array()?.get(1..)?.to_vec()))
+    })
 }

@@ -61,6 +61,8 @@ fn head(entry: &Entry) -> Chain {
         ValueRef::Zset(_) => b"z",
         ValueRef::Hash(_) => b"h",
         ValueRef::Stream(_) => b"x",
+        ValueRef::Json(_) => b"j",
+        ValueRef::Bloom(_) => b"b",
     };
     Chain(0).bytes(entry.key()).bytes(kind).time(entry.stamp())
 }
@@ -112,9 +114,37 @@ fn put_entry(out: &mut Draft, relieve: Relieve<'_>, entry: &Entry) -> io::Result
             }
         }
         ValueRef::Stream(stream) => hash = of_stream(hash, stream, &mut || pause(out))?,
+        ValueRef::Json(_) | ValueRef::Bloom(_) => {
+            let (mut hasher, mut unpaused) = (Xxh3::with_seed(hash.0), 0);
+            module_contents(entry.value(), &mut |piece| {
+                hasher.update(piece);
+                unpaused += piece.len();
+                if unpaused < Draft::FULL {
+                    return Ok(());
+                }
+                unpaused = 0;
+                relieve(out)
+            })?;
+            hash = Chain(hasher.digest());
+        }
     }
     out.bytes.extend(hash.word(true));
     Ok(())
+}
+
+/// All that a JSON document or a Bloom filter holds, in pieces.
+pub fn module_contents<E>(
+    value: ValueRef<'_>,
+    each: &mut dyn FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    match value {
+        ValueRef::Json(document) => document.view().each_piece(each),
+        ValueRef::Bloom(filter) => {
+            each(&filter.header())?;
+            filter.layers().iter().try_for_each(|layer| layer.bitmap.each_piece(each))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// PFCOUNT on a replica updates the header of a HyperLogLog there alone.

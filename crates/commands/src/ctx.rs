@@ -19,6 +19,20 @@ pub struct Ctx<'a, 'k> {
     pub env: &'a Env,
 }
 
+impl Ctx<'_, '_> {
+    /// Call it before a JSON document or a Bloom filter becomes a key; see [`keyspace::TypeGate`].
+    pub(crate) fn admit_module_key(&self) -> Result<(), CommandError> {
+        if self.env.from_master && !self.env.is_import {
+            return Ok(());
+        }
+        self.keys.space().type_gate().admit_key().map_err(|peer| {
+            CommandError::owned(format!(
+                "ERR The first JSON document or Bloom filter cannot be stored, because {peer} does not support these types. Upgrade or remove it."
+            ))
+        })
+    }
+}
+
 /// Settings and circumstances of a command, the same for its whole run.
 #[derive(Clone, Debug)]
 pub struct Env {
@@ -35,6 +49,8 @@ pub struct Env {
     pub in_script: bool,
     /// True for commands from the master and the log file: they are not judged again.
     pub from_master: bool,
+    /// True for the commands of a slot migration. They count as a master's, but this shard's copies have yet to take them.
+    pub is_import: bool,
     /// The client's next command may reach another server, so its cursors must name this process.
     pub marks_cursors: bool,
     /// If present, walks and counts include only these pinned databases, unless a pattern spells out the prefix of one.
@@ -55,6 +71,10 @@ pub struct Env {
     pub compress: bool,
     /// `hll-sparse-max-bytes`: longest sparse HyperLogLog.
     pub hll_sparse_max: usize,
+    /// What a Bloom filter is like unless its command says otherwise.
+    pub bloom: structures::bloom::Settings,
+    /// The most bytes that one allocation for a value may have.
+    pub value_max: u64,
     /// The user may read every key: SORT may follow BY and GET patterns to keys that its arguments
     /// don't name. Only told to SORT and SORT_RO.
     pub reads_every_key: bool,
@@ -76,12 +96,15 @@ impl Default for Env {
             tenure: 0,
             shares_idle_times: false,
             from_master: false,
+            is_import: false,
             recorded: true,
             lazy_user_del: false,
             lazy_expire: false,
             lazy_server_del: false,
             compress: true,
             hll_sparse_max: 3000,
+            bloom: structures::bloom::Settings::default(),
+            value_max: u64::MAX,
             reads_every_key: true,
             skips_checksums: false,
         }

@@ -81,6 +81,7 @@ fn add_value(digest: &mut Digest, entry: &Entry) {
         ValueRef::Set(_) => 2,
         ValueRef::Zset(_) => 3,
         ValueRef::Hash(_) => 4,
+        ValueRef::Json(_) | ValueRef::Bloom(_) => 5,
         ValueRef::Stream(_) => 6,
     };
     digest.mix(&type_number.to_be_bytes());
@@ -97,6 +98,14 @@ fn add_value(digest: &mut Digest, entry: &Entry) {
             digest.fold(&one.0);
         }),
         ValueRef::Hash(hash) => add_hash(digest, hash),
+        // For these types the digest need not be Redis's.
+        value @ (ValueRef::Json(_) | ValueRef::Bloom(_)) => {
+            let Ok(()) =
+                crate::checksum::module_contents::<std::convert::Infallible>(value, &mut |piece| {
+                    digest.mix(piece);
+                    Ok(())
+                });
+        }
         // Groups are not part of it.
         ValueRef::Stream(stream) => stream.iter().for_each(|item| {
             digest.mix(format!("{}.{}", item.id.ms, item.id.seq).as_bytes());

@@ -105,6 +105,10 @@ bitflags::bitflags! {
         const TRANSACTION = 1 << 19;
         /// @scripting
         const SCRIPTING = 1 << 20;
+        /// @json
+        const JSON = 1 << 21;
+        /// @bloom
+        const BLOOM = 1 << 22;
     }
 }
 
@@ -251,6 +255,8 @@ pub enum Group {
     Stream,
     Bitmap,
     Sentinel,
+    Json,
+    Bloom,
 }
 
 impl Group {
@@ -274,6 +280,8 @@ impl Group {
             Group::Stream => "stream",
             Group::Bitmap => "bitmap",
             Group::Sentinel => "sentinel",
+            Group::Json => "json",
+            Group::Bloom => "bf",
         }
     }
 
@@ -291,6 +299,8 @@ impl Group {
             Group::Geo => AclCategories::GEO,
             Group::Stream => AclCategories::STREAM,
             Group::Bitmap => AclCategories::BITMAP,
+            Group::Json => AclCategories::JSON,
+            Group::Bloom => AclCategories::BLOOM,
             Group::Scripting => AclCategories::SCRIPTING,
             Group::Pubsub | Group::Server | Group::Cluster | Group::Sentinel => {
                 AclCategories::empty()

@@ -1,7 +1,9 @@
 //! The specs of all data commands against COMMAND INFO of a real server.
 
 use crate::testkit::Kit;
-use crate::{AclCategories, Begin, Command, CommandSpec, DataFn, Find, Flags, KeyFlags, KeySpec};
+use crate::{
+    AclCategories, Begin, Command, CommandSpec, DataFn, Find, Flags, Group, KeyFlags, KeySpec,
+};
 use resp::Protocol;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::Prng;
@@ -13,6 +15,12 @@ fn rows() -> BTreeMap<&'static str, Vec<&'static str>> {
     let text = include_str!("../testdata/commands.tsv");
     let rows = text.lines().filter(|line| !line.starts_with('#')).skip(1);
     rows.map(|line| line.split('\t').collect::<Vec<_>>()).map(|row| (row[0], row)).collect()
+}
+
+/// The table has no modules. Their specs differ from ours on purpose: JSON.MGET names only its first key there.
+fn classic_commands() -> Vec<&'static Command<DataFn>> {
+    let is_classic = |it: &&Command<DataFn>| !matches!(it.spec.group, Group::Json | Group::Bloom);
+    commands().into_iter().filter(is_classic).collect()
 }
 
 fn commands() -> Vec<&'static Command<DataFn>> {
@@ -74,7 +82,7 @@ fn key_flag_words(flags: KeyFlags) -> Vec<String> {
 fn specs_are_those_of_a_real_server() {
     let rows = rows();
     let mut wrong = Vec::new();
-    for spec in commands().iter().map(|command| &command.spec) {
+    for spec in classic_commands().iter().map(|command| &command.spec) {
         let Some(row) = rows.get(spec.name) else {
             wrong.push(format!("{}: no such row", spec.name));
             continue;
@@ -217,6 +225,11 @@ const WORDS: &[&str] = &[
     "IDMP",
     "FIELDS",
     "BYPOLYGON",
+    "$",
+    "$..*",
+    "[[1],{}]",
+    "ITEMS",
+    "0.5",
 ];
 
 #[test]
@@ -225,7 +238,7 @@ fn random_arguments_get_a_reply() {
     let all = commands();
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut kit = Kit { protocol, ..Kit::default() };
-        for _ in 0..40_000 {
+        for _ in 0..45_000 {
             let spec = &all[prng.below(all.len() as u64) as usize].spec;
             let mut argv: Vec<&str> = spec.name.split('|').collect();
             // Mostly a short name as the first key, so that commands meet values of all types.

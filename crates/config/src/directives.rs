@@ -46,6 +46,8 @@ pub enum Kind {
     MemoryOrPercent,
     /// Bytes, or `n%` of the container's or machine's memory.
     MemoryOrShare,
+    /// A decimal fraction above 0 and below 1.
+    Rate,
     /// An octal number between both bounds.
     Octal(i64, i64),
     /// One word out of a list.
@@ -541,6 +543,9 @@ directives! {
         zset_max_listpack_entries: u64 = "zset-max-listpack-entries" | "zset-max-ziplist-entries", int(0, LONG), "128", Runtime, 0, "Maximum elements of a listpack sorted set.";
         zset_max_listpack_value: u64 = "zset-max-listpack-value" | "zset-max-ziplist-value", memory(0, LONG), "64", Runtime, 0, "Longest element of a listpack sorted set.";
         hll_sparse_max_bytes: u64 = "hll-sparse-max-bytes", memory(0, LONG), "3000", Runtime, 0, "Largest sparse HyperLogLog.";
+        bf_error_rate: f64 = "bf-error-rate", Kind::Rate, "0.01", Runtime, 0, "Rate of false positives of a Bloom filter that BF.ADD creates (since Redis 8).";
+        bf_initial_size: u64 = "bf-initial-size", int(1, 1 << 30), "100", Runtime, 0, "Capacity of the first layer of such a filter (since Redis 8).";
+        bf_expansion_factor: u32 = "bf-expansion-factor", int(0, 32768), "2", Runtime, 0, "Factor between the capacities of two layers; 0 = the filter does not grow (since Redis 8).";
         stream_node_max_bytes: u64 = "stream-node-max-bytes", memory(0, LONG), "4096", Runtime, 0, "Maximum bytes of a stream node; 0 = no limit.";
         stream_node_max_entries: u64 = "stream-node-max-entries", int(0, LONG), "100", Runtime, 0, "Maximum entries of a stream node; 0 = no limit.";
         stream_idmp_duration: u32 = "stream-idmp-duration", Kind::Time(Seconds, 1, 86400), "100", Runtime, HIDDEN, "Seconds for which a stream remembers idempotent IDs (Redis).";

@@ -107,6 +107,7 @@ fn value_text(row: &Directive) -> String {
         Kind::MemoryOrPercent => "size, or n% of `maxmemory`".into(),
         Kind::MemoryOrShare => "size, or n% of the container's or machine's memory".into(),
         Kind::Octal(min, max) => format!("octal {min:o} to {max:o}"),
+        Kind::Rate => "above 0 and below 1".into(),
         Kind::Choice => row.choices().join(", "),
         Kind::Text { .. } => "text".into(),
         Kind::DefaultOnly => "only the default".into(),

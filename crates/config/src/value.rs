@@ -552,6 +552,18 @@ impl Value for NotifyFlags {
     }
 }
 
+impl Value for f64 {
+    fn set(&mut self, _: &Directive, words: &[&[u8]], _: Origin) -> Result<(), String> {
+        let rate = stdx::parse_f64(one(words)?).filter(|rate| *rate > 0.0 && *rate < 1.0);
+        *self = rate.ok_or("argument must be above 0 and below 1")?;
+        Ok(())
+    }
+
+    fn show(&self, _: &Directive) -> Vec<u8> {
+        format!("{self:?}").into_bytes()
+    }
+}
+
 impl Value for Vec<f64> {
     fn set(&mut self, row: &Directive, words: &[&[u8]], _: Origin) -> Result<(), String> {
         let words = if matches!(words, [word] if word.is_empty()) { &[] } else { words };

@@ -46,6 +46,8 @@ pub struct DbStripe {
     pub(crate) timed_hashes: usize,
     /// See `streams.rs`.
     pub(crate) extended_streams: BTreeSet<Box<[u8]>>,
+    /// JSON documents and Bloom filters; see `module_types.rs`.
+    pub(crate) module_keys: usize,
     /// The keys of each slot, in cluster mode.
     pub(crate) slots: Option<Box<SlotIndex>>,
     /// Counted in cluster mode.
@@ -67,6 +69,11 @@ impl DbStripe {
     /// Keys that have an expiry time.
     pub fn volatile(&self) -> usize {
         self.volatile
+    }
+
+    /// Its JSON documents and Bloom filters.
+    pub fn module_keys(&self) -> usize {
+        self.module_keys
     }
 
     /// The table, for reading.
@@ -120,6 +127,7 @@ impl DbStripe {
             slots.add(hash, entry.key());
             self.numbered.change(entry.key(), 1, entry.stamp().is_some().into());
         }
+        self.module_keys += usize::from(entry.is_module_type());
         if crate::streams::is_extended(&entry) {
             self.extended_streams.insert(entry.key().into());
         }
@@ -180,6 +188,7 @@ impl DbStripe {
         }
         self.forget_fields(entry);
         self.extended_streams.remove(entry.key());
+        self.module_keys -= usize::from(entry.is_module_type());
         if let (Some(stripe), Some(table)) = (pass, &self.pass) {
             let settled = marked || table.reached(hash);
             stripe.before_removal(table.db_at_start, settled, entry, fate);
@@ -267,6 +276,7 @@ impl DbStripe {
         if let Stored::Instead(gone) = &mut stored {
             self.forget_fields(gone);
             self.extended_streams.remove(key);
+            self.module_keys -= usize::from(gone.is_module_type());
             if let (Some(stripe), Some(table)) = (pass, &self.pass) {
                 stripe.before_removal(table.db_at_start, settled, gone, Fate::Dropped);
             }

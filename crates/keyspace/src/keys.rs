@@ -69,6 +69,8 @@ pub fn effort_to_free(entry: &Entry) -> usize {
         ValueRef::Set(set) => set.len(),
         ValueRef::Hash(hash) => hash.len(),
         ValueRef::Zset(zset) => zset.len(),
+        ValueRef::Json(document) => document.root().size().memory >> 8,
+        ValueRef::Bloom(filter) => filter.bytes() >> 14,
         // A node is one piece, a pending entry another one.
         ValueRef::Stream(stream) => {
             stream.nodes().len() + stream.groups().map(|(_, g)| g.pending_count()).sum::<usize>()
@@ -502,6 +504,9 @@ impl<'a> Keys<'a> {
         self.check_kept(entry.key());
         let (options, db) = (self.options, self.db);
         entry.set_access(options.policy.first(options.now));
+        if entry.is_module_type() {
+            self.space().type_gate().open();
+        }
         if let Some(at) = entry.stamp() {
             self.note_time(entry.key(), at);
         }
@@ -559,7 +564,7 @@ impl<'a> Keys<'a> {
             ValueRef::Hash(hash) => hash.is_empty(),
             ValueRef::Zset(zset) => zset.is_empty(),
             // A stream without entries is still there.
-            ValueRef::Stream(_) => false,
+            ValueRef::Stream(_) | ValueRef::Json(_) | ValueRef::Bloom(_) => false,
         });
         if empty {
             stripe.dbs[db].remove(hash, key, &mut stripe.pass);

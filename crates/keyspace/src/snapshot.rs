@@ -16,7 +16,7 @@
 //! - Big sets, hashes and sorted sets get a *watch* (`structures::Entry::begin_parts`), which copies
 //!   out what changes, and which the pass works off in parts. One that a writer has opened is next in its
 //!   stripe, wherever it lies: the sooner it is written, the less is copied out.
-//! - Long strings, big lists and streams share their bytes, pages and nodes with the copy that is handed over; so do hashes the
+//! - Long strings, big lists, streams, documents and filters share their bytes, pages and nodes with the copy that is handed over; so do hashes the
 //!   long values of their fields.
 //! - What goes for good (DEL, expiry, eviction, overwriting) is handed over by pointer, watch and all;
 //!   the command sees a stub in its place.

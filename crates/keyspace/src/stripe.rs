@@ -399,6 +399,7 @@ pub struct Keyspace {
     /// The running snapshot, or the last one, has hashes whose fields have times.
     pass_has_timed_fields: AtomicBool,
     pass_has_extended_streams: AtomicBool,
+    type_gate: crate::TypeGate,
     /// What the stripes share of a snapshot.
     pass: Arc<Common>,
     /// Whoever holds it may wait for the stripes that it lacks. Taken before any stripe, or tried for.
@@ -429,6 +430,7 @@ impl Keyspace {
             notes_changes: flag(),
             pass_has_timed_fields: flag(),
             pass_has_extended_streams: flag(),
+            type_gate: crate::TypeGate::default(),
             pass: Arc::default(),
             right: Mutex::new(()),
             claim: Mutex::new(()),
@@ -436,6 +438,12 @@ impl Keyspace {
             stalled: AtomicUsize::new(0),
             recency: CachePadded::default(),
         }
+    }
+
+    /// What decides whether JSON documents and Bloom filters may exist.
+    #[inline]
+    pub fn type_gate(&self) -> &crate::TypeGate {
+        &self.type_gate
     }
 
     /// An empty one in which every key has the same place as here.
@@ -514,6 +522,9 @@ impl Keyspace {
             return Err(entry);
         }
         entry.set_access(access);
+        if entry.is_module_type() {
+            self.type_gate.open();
+        }
         db.insert(hash, entry);
         Ok(())
     }

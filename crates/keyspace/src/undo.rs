@@ -93,6 +93,9 @@ fn is_small(entry: &Entry) -> bool {
         ValueRef::Set(_) | ValueRef::Hash(_) | ValueRef::Zset(_) => {
             matches!(entry.encoding_name(), "listpack" | "intset") && entry.mem_usage() <= BYTES_MAX
         }
+        // A copy shares everything, and a change then copies one buffer or one string.
+        ValueRef::Json(_) => true,
+        ValueRef::Bloom(filter) => filter.bytes() <= BYTES_MAX,
         ValueRef::Stream(stream) => {
             stream.nodes().len() <= 1
                 && stream.groups().next().is_none()
@@ -114,6 +117,8 @@ fn copy(entry: &Entry) -> Entry {
         ValueRef::Hash(hash) => Value::Hash(Box::new(hash.clone())),
         ValueRef::Zset(zset) => Value::Zset(Box::new(zset.clone())),
         ValueRef::Stream(stream) => Value::Stream(stream.clone()),
+        ValueRef::Json(document) => Value::Json(document.clone()),
+        ValueRef::Bloom(filter) => Value::Bloom(filter.clone()),
     };
     let mut copy = Entry::new(entry.key(), value, entry.stamp());
     copy.set_access(entry.access());

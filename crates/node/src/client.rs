@@ -146,6 +146,8 @@ pub struct ClientInfo {
     pub capa_redirect: AtomicBool,
     /// `HELLO 2 ROUTER`: the peer replays refused commands at the new master.
     pub is_router: AtomicBool,
+    /// A router, replica or follower without JSON documents and Bloom filters.
+    pub(crate) is_older: AtomicBool,
     /// Its part in exactly-once replay.
     pub router: crate::replay::RouterMarks,
     /// Its part in the router's databases on a cluster.
@@ -228,6 +230,7 @@ impl ClientInfo {
             no_touch: AtomicBool::new(false),
             capa_redirect: AtomicBool::new(false),
             is_router: AtomicBool::new(false),
+            is_older: AtomicBool::new(false),
             router: Default::default(),
             numbered: Default::default(),
             net_in: AtomicU64::new(0),

@@ -560,6 +560,7 @@ impl Node {
                 let env = &mut worker.env;
                 env.now = worker.now.unix();
                 env.from_master = is_replicated;
+                env.is_import = session.importing && !from_master;
                 // Older routers scale a cluster node's SCAN cursor, and restart it themselves.
                 env.marks_cursors = session.info.is_router.load(Relaxed)
                     && !(worker.routes.is_some() && command.spec.name == "scan");

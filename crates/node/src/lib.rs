@@ -35,6 +35,7 @@ mod mailbox;
 pub mod managed;
 mod memory;
 mod migrate;
+mod module_types;
 mod monitors;
 mod moves;
 mod node;

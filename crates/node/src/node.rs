@@ -101,6 +101,7 @@ pub struct Node {
     /// Slow and large commands, by [`crate::LogKind`].
     pub(crate) command_logs: [Mutex<CommandLog>; 3],
     pub(crate) hot_keys: crate::HotKeys,
+    pub(crate) older_peers: crate::module_types::OlderPeers,
     pub(crate) queue_watch: crate::queue_watch::QueueWatch,
     /// Latency spikes.
     pub(crate) latency: Mutex<LatencyMonitor>,
@@ -224,6 +225,7 @@ impl Node {
             monitors: Monitors::default(),
             command_logs: Default::default(),
             hot_keys: crate::HotKeys::default(),
+            older_peers: Default::default(),
             queue_watch,
             latency: Mutex::new(LatencyMonitor::default()),
             cluster: crate::ClusterSide::default(),
@@ -423,12 +425,23 @@ fn derive_settings(
         shares_idle_times: false,
         tenure: 0,
         from_master: false,
+        is_import: false,
         recorded: true,
         lazy_user_del: config.lazyfree_lazy_user_del,
         lazy_expire: config.lazyfree_lazy_expire,
         lazy_server_del: config.lazyfree_lazy_server_del,
         compress: config.rdbcompression,
         hll_sparse_max: usize::try_from(config.hll_sparse_max_bytes).unwrap_or(usize::MAX),
+        bloom: structures::bloom::Settings {
+            error: config.bf_error_rate,
+            capacity: config.bf_initial_size,
+            growth: config.bf_expansion_factor,
+            scales: true,
+        },
+        value_max: [memory.data, limit.total()]
+            .into_iter()
+            .find(|bytes| *bytes > 0)
+            .unwrap_or(u64::MAX),
         reads_every_key: true,
         skips_checksums: false,
     };

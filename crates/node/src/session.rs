@@ -157,6 +157,8 @@ pub struct Session {
     pub(crate) own: crate::replay::own::Own,
     /// It is a replica that has asked for the table of routers' sessions.
     pub(crate) lacks_table: bool,
+    /// As a replica, it can take JSON documents and Bloom filters.
+    pub(crate) takes_module_types: bool,
     /// The password of a login that [`crate::Node::confirm_login`] has yet to check; empty before any login.
     pub(crate) early_password: Option<Box<[u8]>>,
     /// The stamp of the group's settings that it was sent as a replica.
@@ -250,6 +252,7 @@ impl Session {
             counts_for_router: false,
             own: Default::default(),
             lacks_table: false,
+            takes_module_types: false,
             early_password: Some(Box::default()),
             greeted_with: None,
         }

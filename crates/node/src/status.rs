@@ -49,7 +49,15 @@ const SECTIONS: [(&str, Collect); 13] = [
     ("Stats", stats::section),
     ("Replication", replication),
     ("CPU", cpu),
-    ("Modules", |_, _| {}),
+    ("Modules", |_, out| {
+        for (name, _) in crate::command::about::MODULES {
+            let version = crate::command::about::MODULE_VERSION;
+            out.add(
+                "module",
+                format!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"),
+            );
+        }
+    }),
     ("Commandstats", stats::commandstats),
     ("Errorstats", stats::errorstats),
     ("Latencystats", stats::latencystats),

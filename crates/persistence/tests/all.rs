@@ -10,6 +10,8 @@ mod dump;
 mod frozen;
 #[path = "all/model.rs"]
 mod model;
+#[path = "all/modules.rs"]
+mod modules;
 #[path = "all/mutate.rs"]
 mod mutate;
 #[path = "all/newer.rs"]

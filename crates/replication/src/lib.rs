@@ -34,7 +34,7 @@ pub use log::{
 pub use master::{
     BESIDE, FailoverRequest, FailoverState, FailoverStep, JobId, Laggards, MasterInput,
     MasterOptions, MasterOutput, MasterSide, OutputLimit, RDB_CAPA, RdbFilter, SyncStats,
-    Transport, Upstream,
+    TYPES_CAPA, Transport, Upstream,
 };
 pub use replica::{
     Activity, Binding, CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus,

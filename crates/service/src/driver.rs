@@ -321,6 +321,9 @@ impl Driver {
                 }
             }
             Action::ExtendBacklog(is_on) => node.for_each(|it| it.extend_backlog(is_on)),
+            Action::SetOlderMachine(name) => node.for_each(|it| {
+                it.keyspace().type_gate().set(keyspace::Objector::Machine, name.clone())
+            }),
             Action::SetCutOff(is_on) => {
                 roles.router.iter().for_each(|it| it.role().set_cut_off(is_on))
             }

@@ -13,6 +13,7 @@
 mod access;
 mod agent;
 pub(crate) mod choice;
+mod compare;
 mod differences;
 pub(crate) mod files;
 mod follower;

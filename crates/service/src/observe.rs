@@ -102,6 +102,7 @@ fn of_data(data: &server::data::Server) -> Health {
         is_sync: status.is_sync,
         is_member: sync.is_some_and(|it| it.is_member),
         has_record: status.has_record,
+        holds_module_types: node.keyspace().type_gate().is_open(),
         copies: sync.map_or(0, |it| it.copies as u64),
         min_copies: sync.map_or(0, |it| it.record.minimum() as u64),
         voters: sync.map_or(0, |it| it.record.voters.len() as u64),

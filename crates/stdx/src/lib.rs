@@ -7,6 +7,7 @@
 mod address;
 mod draft;
 mod glob;
+pub mod hash;
 pub mod modules;
 mod num;
 mod prng;

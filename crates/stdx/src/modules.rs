@@ -1,4 +1,5 @@
-//! What is known of the modules that ship with Redis 8, Redis Stack and Valkey's bundle. Redoubt loads none of them.
+//! What is known of the modules that ship with Redis 8, Redis Stack and Valkey's bundle. Redoubt loads none of them, but
+//! has JSON and Bloom filters built in.
 //!
 //! Each field is a list of words. A word that ends in `*` stands for every name that begins with the rest.
 
@@ -32,19 +33,12 @@ const MODULES: &[Module] = &[
     Module {
         names: "bf",
         files: "redisbloom.so libvalkey_bloom.so",
-        commands: "bf.* cf.* cms.* topk.* tdigest.*",
-        acl_categories: "bloom cuckoo cms topk tdigest",
-        settings: "bf-* cf-* bf.*",
+        commands: "bf.load cf.* cms.* topk.* tdigest.*",
+        acl_categories: "cuckoo cms topk tdigest",
+        settings: "cf-* bf.*",
         ..NONE
     },
-    Module {
-        names: "ReJSON json",
-        files: "rejson.so libjson.so",
-        commands: "json.*",
-        acl_categories: "json",
-        settings: "json.*",
-        ..NONE
-    },
+    Module { names: "ReJSON json", files: "rejson.so libjson.so", settings: "json.*", ..NONE },
     Module {
         names: "search",
         files: "redisearch.so libsearch.so",
@@ -150,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_word_is_a_name_or_the_start_of_names() {
-        assert!(is_command(b"JSON.GET") && is_command(b"tfcall") && !is_command(b"jsonget"));
+        assert!(is_command(b"TS.GET") && is_command(b"tfcall") && !is_command(b"tsget"));
         assert!(is_idle_command(b"FT.CONFIG|GET") && !is_idle_command(b"ft.search"));
         assert!(is_library(b"/opt/lib/rejson.so") && !is_library(b"/rejson.so/other.so"));
         assert!(is_setting(b"search-timeout") && !is_setting(b"ldap.servers") && !is_setting(b""));

@@ -29,11 +29,13 @@ pub struct DefragCursor {
     pub(crate) bucket: Option<u64>,
     /// The next node or rank.
     pub(crate) index: usize,
+    /// The place at each of the first levels of a JSON document.
+    levels: [u32; 6],
 }
 
 impl Default for DefragCursor {
     fn default() -> DefragCursor {
-        DefragCursor { bucket: Some(0), index: 0 }
+        DefragCursor { bucket: Some(0), index: 0, levels: [0; 6] }
     }
 }
 
@@ -127,6 +129,21 @@ impl<'a> Defrag<'a> {
             *arc = Arc::new(std::mem::take(value));
         }
         Arc::get_mut(arc)
+    }
+
+    /// Visits the buffers of a JSON document from the cursor on. True after the last one.
+    pub(crate) fn document(
+        &mut self,
+        document: &mut json::Document,
+        cursor: &mut DefragCursor,
+    ) -> bool {
+        let mut is_first = true;
+        document.relocate(&mut cursor.levels, &mut |bytes| {
+            let size = if bytes.is_empty() { 0 } else { size_of::<[usize; 2]>() + bytes.len() };
+            let may_continue = std::mem::take(&mut is_first) || !self.is_spent();
+            // SAFETY: `relocate` shows the contents of an `Arc`, which lie in its block after the two counts.
+            may_continue.then(|| unsafe { self.wants(bytes.as_ptr(), size) })
+        })
     }
 
     /// Visits the nodes from the cursor on. True after the last one.

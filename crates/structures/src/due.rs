@@ -137,7 +137,7 @@ mod tests {
                 _ => _ = index.pop_due(now),
             }
             let walked = index.ticks.values().map(|hashes| hashes.capacity() * 4 + 48);
-            assert_eq!(index.mem_usage(), walked.sum());
+            assert_eq!(index.mem_usage(), walked.sum::<usize>());
         }
     }
 }

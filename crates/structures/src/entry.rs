@@ -19,12 +19,14 @@
 //! [`EMBED_MAX`] bytes together are embedded; up to [`RAW_MAX`] the string is an allocation of its
 //! own; beyond that it is paged, and so is one above [`RECOPIED_MAX`] that has grown, or changed beside a snapshot.
 
+use crate::bloom::Bloom;
 use crate::elem::int_text;
 use crate::size::{CLASSES, class_index, class_size};
 use crate::table::TableEntry;
 use crate::thin::ThinStr;
 use crate::value::{StrRef, Value, ValueRef};
 use crate::{Defrag, DefragCursor, Hash, List, PagedStr, Set, Stream, Zset};
+use json::Document;
 use smallvec::SmallVec;
 use std::alloc::dealloc;
 use std::mem::ManuallyDrop;
@@ -58,6 +60,8 @@ const _: () = {
     assert_send_sync::<Hash>();
     assert_send_sync::<Zset>();
     assert_send_sync::<Stream>();
+    assert_send_sync::<Document>();
+    assert_send_sync::<Bloom>();
     assert_send_sync::<PagedStr>();
     assert_send_sync::<ThinStr>();
 };
@@ -76,6 +80,8 @@ impl Entry {
             Value::Hash(hash) => Entry::build(key, Content::Hash(*hash), stamp),
             Value::Zset(zset) => Entry::build(key, Content::Zset(*zset), stamp),
             Value::Stream(stream) => Entry::build(key, Content::Stream(stream), stamp),
+            Value::Json(document) => Entry::build(key, Content::Json(document), stamp),
+            Value::Bloom(filter) => Entry::build(key, Content::Bloom(filter), stamp),
         }
     }
 
@@ -185,6 +191,8 @@ impl Entry {
                 Kind::Hash => ValueRef::Hash(&*self.at(slot)),
                 Kind::Zset => ValueRef::Zset(&*self.at(slot)),
                 Kind::Stream => ValueRef::Stream(&*self.at(slot)),
+                Kind::Json => ValueRef::Json(&*self.at(slot)),
+                Kind::Bloom => ValueRef::Bloom(&*self.at(slot)),
             }
         }
     }
@@ -204,6 +212,8 @@ impl Entry {
                 Kind::Hash => ptr::drop_in_place(self.at::<Hash>(slot)),
                 Kind::Zset => ptr::drop_in_place(self.at::<Zset>(slot)),
                 Kind::Stream => ptr::drop_in_place(self.at::<Stream>(slot)),
+                Kind::Json => ptr::drop_in_place(self.at::<Document>(slot)),
+                Kind::Bloom => ptr::drop_in_place(self.at::<Bloom>(slot)),
             }
         }
     }
@@ -230,6 +240,8 @@ impl Entry {
                 Kind::Hash => Content::Hash(ptr::read(self.at(slot))),
                 Kind::Zset => Content::Zset(ptr::read(self.at(slot))),
                 Kind::Stream => Content::Stream(ptr::read(self.at(slot))),
+                Kind::Json => Content::Json(ptr::read(self.at(slot))),
+                Kind::Bloom => Content::Bloom(ptr::read(self.at(slot))),
             }
         }
     }
@@ -298,6 +310,8 @@ impl Entry {
                 Content::Hash(hash) => Value::Hash(Box::new(hash)),
                 Content::Zset(zset) => Value::Zset(Box::new(zset)),
                 Content::Stream(stream) => Value::Stream(stream),
+                Content::Json(document) => Value::Json(document),
+                Content::Bloom(filter) => Value::Bloom(filter),
                 _ => unreachable!("strings were handled above"),
             }
         }
@@ -313,6 +327,8 @@ impl Entry {
             Value::Hash(hash) => self.replace(Content::Hash(*hash), stamp),
             Value::Zset(zset) => self.replace(Content::Zset(*zset), stamp),
             Value::Stream(stream) => self.replace(Content::Stream(stream), stamp),
+            Value::Json(document) => self.replace(Content::Json(document), stamp),
+            Value::Bloom(filter) => self.replace(Content::Bloom(filter), stamp),
         }
     }
 
@@ -453,6 +469,7 @@ impl Entry {
             ValueRef::Hash(hash) => hash.encoding(),
             ValueRef::Zset(zset) => zset.encoding(),
             ValueRef::Stream(_) => "stream",
+            ValueRef::Json(_) | ValueRef::Bloom(_) => "raw",
         }
     }
 
@@ -486,6 +503,8 @@ impl Entry {
             ValueRef::Hash(hash) => hash.mem_usage(),
             ValueRef::Zset(zset) => zset.mem_usage(),
             ValueRef::Stream(stream) => stream.mem_usage(),
+            ValueRef::Json(document) => size_of::<json::Value>() + document.root().size().memory,
+            ValueRef::Bloom(filter) => filter.mem_usage(),
         };
         self.allocated() + held
     }
@@ -522,6 +541,24 @@ impl Entry {
         // SAFETY: an entry of this kind holds a `Stream` in its slot (invariant).
         (self.kind() == Kind::Stream).then(|| unsafe { &mut *self.at(self.shape().slot_at()) })
     }
+
+    /// The JSON document, to be changed; `None` if the value is of another type.
+    pub fn json_mut(&mut self) -> Option<&mut Document> {
+        // SAFETY: an entry of this kind holds a `Document` in its slot (invariant).
+        (self.kind() == Kind::Json).then(|| unsafe { &mut *self.at(self.shape().slot_at()) })
+    }
+
+    /// The Bloom filter, to be changed; `None` if the value is of another type.
+    pub fn bloom_mut(&mut self) -> Option<&mut Bloom> {
+        // SAFETY: an entry of this kind holds a `Bloom` in its slot (invariant).
+        (self.kind() == Kind::Bloom).then(|| unsafe { &mut *self.at(self.shape().slot_at()) })
+    }
+
+    /// True for a JSON document or a Bloom filter, which Redis holds in modules.
+    #[inline]
+    pub fn is_module_type(&self) -> bool {
+        self.kind() >= Kind::Json
+    }
 }
 
 impl Entry {
@@ -543,6 +580,11 @@ impl Entry {
                 Kind::Hash => (*self.at::<Hash>(slot)).defrag(cursor, defrag),
                 Kind::Zset => (*self.at::<Zset>(slot)).defrag(cursor, defrag),
                 Kind::Stream => (*self.at::<Stream>(slot)).defrag(cursor, defrag),
+                Kind::Json => defrag.document(&mut *self.at::<Document>(slot), cursor),
+                Kind::Bloom => {
+                    (*self.at::<Bloom>(slot)).defrag(defrag);
+                    true
+                }
             };
             self.0 = defrag.block(self.0, layout(self.allocated()));
             is_done
@@ -570,6 +612,8 @@ impl Clone for Entry {
             ValueRef::Hash(hash) => Content::Hash(hash.clone()),
             ValueRef::Zset(zset) => Content::Zset(zset.clone()),
             ValueRef::Stream(stream) => Content::Stream(stream.clone()),
+            ValueRef::Json(document) => Content::Json(document.clone()),
+            ValueRef::Bloom(filter) => Content::Bloom(filter.clone()),
         };
         let mut copy = Entry::build(self.key(), content, self.stamp());
         copy.set_access(self.access());

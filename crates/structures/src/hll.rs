@@ -160,7 +160,7 @@ pub fn place_of(element: &[u8]) -> (usize, u8) {
 }
 
 /// MurmurHash2, the 64-bit variant A, reading little-endian words on every machine.
-fn murmur64a(bytes: &[u8], seed: u64) -> u64 {
+pub(crate) fn murmur64a(bytes: &[u8], seed: u64) -> u64 {
     const M: u64 = 0xc6a4_a793_5bd1_e995;
     const R: u32 = 47;
     let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(M);

@@ -1,5 +1,5 @@
 //! The data structures under the keyspace: the hash table and the one-allocation entry of a key,
-//! and what a key can hold (string, list, set, hash, sorted set) with Redis's encodings.
+//! and what a key can hold (string, list, set, hash, sorted set, stream, Bloom filter) with Redis's encodings.
 //!
 //! This room knows bytes and sizes. It must not know databases, expiry, clocks, clients or replies:
 //! a time stamp on an [`Entry`] is an opaque number, the thresholds that decide an encoding come in
@@ -12,12 +12,12 @@
 //!   collections and the sorted set's tree are safe code.
 
 mod alloc;
+pub mod bloom;
 pub mod crc64;
 mod defrag;
 mod due;
 mod elem;
 mod entry;
-pub mod hash;
 mod hashobj;
 pub mod hll;
 mod intset;
@@ -53,10 +53,11 @@ pub use paged::{PAGE_SIZE, PagedStr};
 pub use parts::{LongField, Part, PartsFrame, PartsHead, SomeParts};
 pub use set::{Set, SetIter, SetRepr};
 pub use size::class_size;
+pub use stdx::hash;
 pub use stream::{
     ConsumerNo, Dedup, DedupWindow, Pending, Producer, RefPolicy, Stream, StreamConsumer,
     StreamEntry, StreamFields, StreamGroup, StreamId, StreamIter, StreamMeta, TrimTo, UNKNOWN_READ,
 };
 pub use table::{GROW_AT, Prefetch, PrefetchHint, Stretch, Table, TableEntry, TableIter};
-pub use value::{StrRef, Value, ValueRef};
+pub use value::{BLOOM_TYPE, JSON_TYPE, StrRef, Value, ValueRef};
 pub use zset::{LexBound, LexRange, ScoreRange, ZAdd, Zset, ZsetIter};

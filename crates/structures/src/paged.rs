@@ -48,7 +48,7 @@ fn bytes_of(page: Option<&Page>) -> &[u8; PAGE_SIZE] {
 
 /// The page, to be changed; a shared one is copied.
 fn unshared(page: &mut Option<Page>) -> &mut [u8; PAGE_SIZE] {
-    let alone = page.as_mut().is_some_and(|page| Arc::get_mut(page).is_some());
+    let alone = page.as_ref().is_some_and(|page| Arc::strong_count(page) == 1);
     if !alone {
         *page = Some(page_of(bytes_of(page.as_ref())));
     }
@@ -59,6 +59,28 @@ impl PagedStr {
     /// An empty string.
     pub fn new() -> PagedStr {
         PagedStr::default()
+    }
+
+    /// So many zeros, with all their pages allocated.
+    pub(crate) fn zeroed(len: usize) -> PagedStr {
+        let mut new = PagedStr::new();
+        new.grow_to(len);
+        for n in 0..len.div_ceil(PAGE_SIZE) {
+            // The allocator need not write to fresh zeros, so this is quick.
+            let page = vec![0; PAGE_SIZE]
+                .into_boxed_slice()
+                .try_into()
+                .expect("the length is that of a page");
+            new.group_mut(n).0[n % GROUP] = Some(Arc::new(page));
+        }
+        new
+    }
+
+    /// A byte within the string, to be changed.
+    #[inline]
+    pub(crate) fn byte_mut(&mut self, offset: usize) -> &mut u8 {
+        let n = offset / PAGE_SIZE;
+        &mut unshared(&mut self.group_mut(n).0[n % GROUP])[offset % PAGE_SIZE]
     }
 
     /// A copy of `bytes`.

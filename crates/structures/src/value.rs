@@ -1,8 +1,15 @@
 //! What a key holds, as the codecs and commands see it: owned and borrowed forms.
 
+use crate::bloom::Bloom;
 use crate::elem::int_text;
 use crate::{Hash, List, PagedStr, Prefetch, Set, Stream, Zset};
+use json::Document;
 use stdx::{I64_MAX_LEN, parse_i64, push_i64};
+
+/// What TYPE and the RDB call a JSON document: the name of Redis's module type.
+pub const JSON_TYPE: &str = "ReJSON-RL";
+/// The same for a Bloom filter.
+pub const BLOOM_TYPE: &str = "MBbloom--";
 
 /// The value of a key, on its own.
 #[derive(Clone)]
@@ -19,6 +26,10 @@ pub enum Value {
     Zset(Box<Zset>),
     /// A stream.
     Stream(Stream),
+    /// A JSON document.
+    Json(Document),
+    /// A Bloom filter.
+    Bloom(Bloom),
 }
 
 /// The value of a key, seen in its entry.
@@ -36,6 +47,10 @@ pub enum ValueRef<'a> {
     Zset(&'a Zset),
     /// A stream.
     Stream(&'a Stream),
+    /// A JSON document.
+    Json(&'a Document),
+    /// A Bloom filter.
+    Bloom(&'a Bloom),
 }
 
 /// A string value as stored.
@@ -71,6 +86,8 @@ impl ValueRef<'_> {
             ValueRef::Hash(_) => "hash",
             ValueRef::Zset(_) => "zset",
             ValueRef::Stream(_) => "stream",
+            ValueRef::Json(_) => JSON_TYPE,
+            ValueRef::Bloom(_) => BLOOM_TYPE,
         }
     }
 }

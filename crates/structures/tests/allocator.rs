@@ -177,6 +177,7 @@ fn seen(entry: &Entry) -> Model {
     let mut model = Model::default();
     match entry.value() {
         ValueRef::Str(text) => model.text = text.to_vec(),
+        ValueRef::Json(_) | ValueRef::Bloom(_) => unreachable!("these tests make none"),
         ValueRef::List(list) => {
             model.kind = 1;
             model.list = list.iter().map(|elem| elem.to_vec()).collect();

@@ -46,6 +46,6 @@ pub use resolve::Resolve;
 pub use stdx::{Address, printable};
 pub use survey::{Found, Master, ask_all, find_masters, masters_among, survey};
 pub use sync::{Problem, SyncStatus, VoterStatus};
-pub use unsupported::Unsupported;
+pub use unsupported::{Unsupported, replicates_json_alike};
 pub use url::Url;
 pub use watcher::{Watcher, current_master};

@@ -1,4 +1,4 @@
-//! Finds what a Redis or Valkey master holds or uses that Redoubt does not support: arrays, vector sets and modules.
+//! Finds what a Redis or Valkey master holds or uses that Redoubt does not support: arrays, vector sets, and the modules other than JSON and Bloom filters.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,17 @@ use resp::Value;
 use stdx::modules;
 
 /// Replies of TYPE that need no attention.
-const SUPPORTED_TYPES: &[&str] = &["none", "string", "list", "set", "zset", "hash", "stream"];
+const SUPPORTED_TYPES: &[&str] =
+    &["none", "string", "list", "set", "zset", "hash", "stream", "MBbloom--"];
+const JSON_TYPE: &str = "ReJSON-RL";
+
+/// Whether a server's JSON commands have the same effects in Redoubt, so that its documents can be followed. Older releases of Redis and
+/// Valkey differ in what JSON.DEL leaves, and in how they keep numbers.
+pub fn replicates_json_alike(info: &Info) -> bool {
+    let major = info.get("redis_version").split('.').next().and_then(|n| n.parse().ok());
+    info.has("redoubt_version")
+        || (!info.has("valkey_version") && major.is_some_and(|n: u32| n >= 8))
+}
 
 /// What one master has that a migration would not carry over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +30,8 @@ pub struct Unsupported {
     commands: Vec<String>,
     /// By type: the number of keys, and one of them with its database.
     keys: BTreeMap<String, (u64, String)>,
+    /// Whether its JSON documents can be followed.
+    follows_json: bool,
     /// Search indexes, which are not keys.
     indexes: usize,
     /// Why not every key was checked.
@@ -29,7 +41,8 @@ pub struct Unsupported {
 impl Unsupported {
     /// Inspects a master with read-only commands. Checks about `keys_max` keys at most; 0 checks all.
     pub fn inspect(link: &mut Link, info: &Info, keys_max: u64) -> Unsupported {
-        let mut found = Unsupported::default();
+        let mut found =
+            Unsupported { follows_json: replicates_json_alike(info), ..Unsupported::default() };
         if info.is_master() && !info.has("redoubt_version") {
             found.incomplete = found.gather(link, info, keys_max).err().map(|why| why.to_string());
         }
@@ -59,7 +72,7 @@ impl Unsupported {
         let stats = Info::parse(&text(&link.require(&["INFO", "commandstats"])?));
         self.commands = (stats.0.0.keys().filter_map(|name| name.strip_prefix("cmdstat_")))
             .map(str::to_ascii_uppercase)
-            .filter(|name| is_unsupported_command(name) || own_commands.contains(name))
+            .filter(|name| is_unsupported_command(name, info) || own_commands.contains(name))
             .collect();
         self.commands.sort();
         if self.modules.iter().any(|name| name == "search")
@@ -89,7 +102,9 @@ impl Unsupported {
             link.client.send_raw(&requests)?;
             for key in &keys {
                 let kind = text(&Failure::check(link.client.receive()?)?);
-                if !SUPPORTED_TYPES.contains(&kind.as_str()) {
+                if !(SUPPORTED_TYPES.contains(&kind.as_str())
+                    || (kind == JSON_TYPE && self.follows_json))
+                {
                     let example = || (0, format!("'{}' in database {db}", key.escape_ascii()));
                     self.keys.entry(kind).or_insert_with(example).0 += 1;
                 }
@@ -114,11 +129,13 @@ impl Unsupported {
     pub fn risks(&self) -> Vec<String> {
         let mut found = Vec::new();
         for (kind, (count, example)) in &self.keys {
-            let text = format!(
-                "has {count} key(s) of type {kind}, such as {example}. Redoubt cannot load this type: move or delete \
-                 these keys before a migration."
-            );
-            found.push(text);
+            let advice = match kind.as_str() {
+                JSON_TYPE => {
+                    "Redoubt loads these JSON documents from an RDB, but follows only those of Redis 8: stop the writers, and move by file."
+                }
+                _ => "Redoubt cannot load this type: move or delete these keys before a migration.",
+            };
+            found.push(format!("has {count} key(s) of type {kind}, such as {example}. {advice}"));
         }
         if self.indexes > 0 {
             let text = format!("has {} search index(es), which Redoubt would drop.", self.indexes);
@@ -137,8 +154,14 @@ impl Unsupported {
 }
 
 /// Array commands begin with AR and vector set commands with V, and no classic command does. Module commands have a dot
-/// by convention.
-fn is_unsupported_command(name: &str) -> bool {
+/// by convention. Valkey's Bloom filters hash differently.
+fn is_unsupported_command(name: &str, info: &Info) -> bool {
+    if name.starts_with("JSON.") {
+        return !replicates_json_alike(info);
+    }
+    if name.starts_with("BF.") {
+        return info.has("valkey_version");
+    }
     let is_of_module = name.contains('.') || modules::is_command(name.as_bytes());
     name.starts_with("AR")
         || name.starts_with('V')

@@ -213,6 +213,8 @@ impl Source {
             "psync2",
             "capa",
             replication::RDB_CAPA,
+            "capa",
+            replication::TYPES_CAPA,
         ])?;
         let mut settings = None;
         if info.has("group_settings") {

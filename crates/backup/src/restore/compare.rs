@@ -54,6 +54,9 @@ impl Horizon {
                 (ValueRef::Hash(one), ValueRef::Hash(other)) if one.has_times() => {
                     self.lasting_fields(one) == self.lasting_fields(other)
                 }
+                (ValueRef::Json(one), ValueRef::Json(other)) => {
+                    one.view().is_shown_as(other.view())
+                }
                 _ => checksum(expected) == checksum(&found),
             }
     }

@@ -7,6 +7,7 @@ use indicatif::HumanBytes;
 use persistence::dump::dump_payload;
 use persistence::rdb::{EncodeOptions, version_for};
 use resp::Value;
+use structures::bloom::Bloom;
 use structures::{Entry, Hash, Limits, List, ValueRef};
 use topology::{Info, items, printable, text};
 
@@ -42,7 +43,7 @@ struct Load<'a> {
     missing: (u64, u64),
     present: (u64, u64),
     /// The smallest value of each payload version in each database.
-    samples: BTreeMap<(usize, u32), (usize, Item<'a>)>,
+    samples: BTreeMap<(usize, u32, Option<&'static str>), (usize, Item<'a>)>,
     /// The longest string, and its length.
     longest: Option<(usize, &'a [u8])>,
 }
@@ -54,7 +55,8 @@ impl<'a> Load<'a> {
         {
             self.longest = Some((string.len(), item.entry.key()));
         }
-        let kind = (item.db, version_for(item.entry.value()));
+        let module = item.entry.is_module_type().then(|| item.entry.type_name());
+        let kind = (item.db, version_for(item.entry.value()), module);
         if self.samples.get(&kind).is_none_or(|(least, _)| bytes < *least) {
             self.samples.insert(kind, (bytes, item));
         }
@@ -265,7 +267,13 @@ fn check_room(lane: &mut Lane, load: &Load<'_>, room: Room, replaces_all: bool) 
 /// A value's payload, or for a large one that of a small value with the same features.
 fn sample(entry: &Entry) -> Vec<u8> {
     match entry.value() {
+        ValueRef::Json(_) => payload(ValueRef::Json(&json::Value::from(true).into())),
         value if !staged::is_large(entry) => payload(value),
+        ValueRef::Bloom(_) => {
+            let small =
+                Bloom::new(Default::default(), &mut |_| true).expect("the default filter is valid");
+            payload(ValueRef::Bloom(&small))
+        }
         ValueRef::Stream(stream) => payload(ValueRef::Stream(&staged::groups_of(stream))),
         value => {
             let mut small = Hash::new();

@@ -111,7 +111,7 @@ impl Reader {
             // A hash whose fields have all expired.
             Err(RestoreError::BadData(None)) => Stored::Nothing,
             Err(RestoreError::BadData(Some(error))) => match error.kind() {
-                RdbErrorKind::ModuleType { name } => Stored::Unsupported(name.clone()),
+                RdbErrorKind::ModuleType { name, .. } => Stored::Unsupported(name.clone()),
                 RdbErrorKind::UnsupportedType { code } => Stored::Unsupported(
                     persistence::rdb::type_name(*code).unwrap_or("unknown").into(),
                 ),

@@ -29,6 +29,8 @@ pub fn is_large(entry: &Entry) -> bool {
     match entry.value() {
         ValueRef::Str(string) => string.len() > 8 * LARGE_BYTES,
         ValueRef::List(list) => plain_bytes(list) > LARGE_BYTES,
+        // Its size is limited, and only a whole text could be checked.
+        ValueRef::Json(_) => false,
         _ => entry.mem_usage() > LARGE_BYTES,
     }
 }
@@ -66,6 +68,8 @@ fn publish(lane: &mut Lane, item: &Item<'_>, staged: &[u8], replaces: bool) -> R
         ValueRef::Hash(hash) => ("HLEN", hash.len()),
         ValueRef::Zset(zset) => ("ZCARD", zset.len()),
         ValueRef::Stream(stream) => ("XLEN", stream.len() as usize),
+        ValueRef::Bloom(filter) => ("BF.CARD", filter.items() as usize),
+        ValueRef::Json(_) => bail!("a JSON document is sent whole"),
     };
     let least = if let ValueRef::Hash(hash) = entry.value() { hash.len_at(soon) } else { most };
     let found = lane.call(&[command.as_bytes(), staged])?.as_i64().unwrap_or(0) as usize;

@@ -11,7 +11,7 @@ use crate::cluster::say::Progress;
 /// A type of value, in the order of redis-cli's summary.
 struct Kind {
     name: &'static str,
-    /// The command that tells its size.
+    /// The command that tells its size. Without one it is measured by its memory, and listed only if it occurs.
     size: &'static [u8],
     unit: &'static str,
     count: u64,
@@ -32,6 +32,8 @@ fn kinds() -> Vec<Kind> {
         kind("stream", b"XLEN", "entries"),
         kind("set", b"SCARD", "members"),
         kind("zset", b"ZCARD", "members"),
+        kind("ReJSON-RL", b"", "bytes"),
+        kind("MBbloom--", b"", "bytes"),
     ]
 }
 
@@ -125,7 +127,7 @@ pub fn big(options: &Options) -> Result<(), Failure> {
         let mut commands = Vec::new();
         for (key, at) in keys.iter().zip(&of_keys) {
             let Some(at) = at else { continue };
-            commands.push(if !by_memory {
+            commands.push(if !by_memory && !kinds[*at].size.is_empty() {
                 vec![kinds[*at].size, key]
             } else if options.memkeys_samples == 0 {
                 vec![&b"MEMORY"[..], b"USAGE", key]
@@ -204,7 +206,7 @@ fn summary(kinds: &[Kind], sampled: u64, key_bytes: u64, by_memory: bool) -> Res
         }
     }
     text.push('\n');
-    for kind in kinds {
+    for kind in kinds.iter().filter(|kind| kind.count > 0 || !kind.size.is_empty()) {
         let average = if kind.count == 0 { 0.0 } else { kind.total as f64 / kind.count as f64 };
         text += &format!(
             "{} {}s with {} {} ({:05.2}% of keys, avg size {average:.2})\n",

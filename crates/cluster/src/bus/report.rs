@@ -26,6 +26,8 @@ pub(crate) struct Report {
     pub you_are_copy: bool,
     /// The sender joined its shard because its own had no slots left.
     pub is_guest: bool,
+    /// The sender has JSON documents and Bloom filters.
+    pub has_module_types: bool,
 }
 
 impl Report {
@@ -37,6 +39,7 @@ impl Report {
             self.master_silent,
             self.you_are_copy,
             self.is_guest,
+            self.has_module_types,
         ];
         let mut data = [self.run.to_be_bytes(), self.open_slots.to_be_bytes()].concat();
         data.push(flags.iter().enumerate().map(|(bit, set)| u8::from(*set) << bit).sum());
@@ -49,8 +52,15 @@ impl Report {
             let (run, rest) = data.split_first_chunk()?;
             let (open_slots, rest) = rest.split_first_chunk()?;
             let flags = *rest.first()?;
-            let [unable, linked, saw_crash, master_silent, you_are_copy, is_guest] =
-                std::array::from_fn(|bit| flags & (1 << bit) != 0);
+            let [
+                unable,
+                linked,
+                saw_crash,
+                master_silent,
+                you_are_copy,
+                is_guest,
+                has_module_types,
+            ] = std::array::from_fn(|bit| flags & (1 << bit) != 0);
             let (run, open_slots) = (u64::from_be_bytes(*run), u64::from_be_bytes(*open_slots));
             Some(Report {
                 run,
@@ -61,6 +71,7 @@ impl Report {
                 master_silent,
                 you_are_copy,
                 is_guest,
+                has_module_types,
             })
         })
     }

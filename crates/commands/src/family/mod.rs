@@ -3,12 +3,14 @@
 use crate::{Command, DataFn};
 
 pub mod bitmap;
+pub mod bloom;
 mod collections;
 pub(crate) mod common;
 pub mod generic;
 pub mod geo;
 pub mod hash;
 pub mod hyperloglog;
+pub mod json;
 pub mod list;
 mod order;
 pub mod set;
@@ -30,4 +32,6 @@ pub const TABLES: &[&[&Command<DataFn>]] = &[
     geo::TABLE,
     sort::TABLE,
     stream::TABLE,
+    json::TABLE,
+    bloom::TABLE,
 ];

@@ -46,6 +46,10 @@ impl Response {
             return;
         }
         out.extend([Action::SetImpaired(is_impaired(view, me)), Action::Show(status.to_fields())]);
+        let older = view.roster.active().find(|machine| !machine.has_module_types);
+        out.push(Action::SetOlderMachine(
+            older.map(|machine| format!("the machine {}", machine.title())),
+        ));
         // The bus itself replaces a master whose disk has failed, and sentinels one whose data port is closed.
         let (is_wanted, action) = match view.layout() {
             None => (should_hand_over(view, me.id), Action::Sentinel(SentinelAction::HandOver)),

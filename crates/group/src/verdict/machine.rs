@@ -54,6 +54,12 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
             "runs an older release, which does not report its disk, memory and clock. Upgrade it.",
         )),
     }
+    if !machine.has_module_types && view.cards().any(|it| it.health.holds_module_types) {
+        found.push(Finding::warning(
+            Code::OlderRelease,
+            "runs an older release, which cannot take the group's JSON documents and Bloom filters. Upgrade it.",
+        ));
+    }
     found.extend(bus(view, machine));
     found.extend(reaches_nobody(view, machine));
     found.into_iter().map(|it| it.about(machine)).collect()

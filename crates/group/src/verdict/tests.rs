@@ -290,3 +290,16 @@ fn a_silent_master_serves_elsewhere_only_while_another_machine_follows_it() {
         assert!(!group.view().is_served_elsewhere(1));
     }
 }
+
+#[test]
+fn a_machine_that_cannot_take_the_data_is_named() {
+    let upgrade = |group: &mut Group, ids: &[u64]| {
+        let machines = group.roster.machines.values_mut();
+        machines.for_each(|it| it.has_module_types = ids.contains(&it.id));
+    };
+    check("ok", |it| upgrade(it, &[0, 1]));
+    check("ok older-release", |it| {
+        upgrade(it, &[0, 1]);
+        it.health(0).holds_module_types = true;
+    });
+}

@@ -37,6 +37,9 @@ pub struct Health {
     pub has_record: bool,
     /// The sentinel holds one.
     pub has_voted: bool,
+    /// The data has JSON documents or Bloom filters.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub holds_module_types: bool,
     /// The size of the in-sync set.
     pub copies: u64,
     /// The data node's values of [`RECORD_SETTINGS`].

@@ -44,6 +44,9 @@ pub struct Machine {
     pub second_hash: Option<String>,
     /// The last [`Roster::renewal_round`] that it has completed. `None` if it runs 0.2.0.
     pub renewed: Option<u64>,
+    /// Its release has JSON documents and Bloom filters.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_module_types: bool,
     /// Empty until it knows its address.
     pub host: String,
     /// The router's port.
@@ -289,9 +292,15 @@ impl Roster {
     pub fn merge(&mut self, other: &Roster) {
         self.group = self.group.min(other.group);
         for machine in other.machines.values() {
-            // A machine with 0.2.0 passes entries on without the fields that it does not know.
-            let rank =
-                |it: &Machine| (it.serial, std::cmp::Reverse((it.started, it.run)), it.renewed);
+            // An older machine passes entries on without the fields that it does not know.
+            let rank = |it: &Machine| {
+                (
+                    it.serial,
+                    std::cmp::Reverse((it.started, it.run)),
+                    it.renewed,
+                    it.has_module_types,
+                )
+            };
             if self.machines.get(&machine.id).is_none_or(|own| rank(own) < rank(machine)) {
                 self.machines.insert(machine.id, machine.clone());
             }

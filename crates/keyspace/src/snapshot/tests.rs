@@ -61,6 +61,7 @@ fn whole(out: &mut Vec<u8>, entry: &Entry) {
                 member.with(|member| part(out, Part::Scored { member, score }));
             }
         }
+        ValueRef::Json(_) | ValueRef::Bloom(_) => unreachable!("these tests make none"),
         ValueRef::Stream(stream) => {
             out.extend_from_slice(format!("E {}\n", stream.len()).as_bytes());
         }

@@ -168,6 +168,9 @@ impl<'a> Held<'a> {
     /// Puts a twin's tables in place of these, which come back; all stripes are held. Whoever watches a
     /// key that is there before or after has seen it change.
     pub fn put_tables(&mut self, tables: Vec<DbStripe>) -> Vec<DbStripe> {
+        if tables.iter().any(|table| table.module_keys() > 0) {
+            self.space.type_gate().open();
+        }
         assert_eq!(tables.len(), self.guards.len() * self.space.databases, "a twin's tables");
         let mut old = Vec::with_capacity(tables.len());
         let mut tables = tables.into_iter();

@@ -35,6 +35,7 @@ fn describe(out: &mut Vec<u8>, entry: &Entry) {
             elements.push([m.to_vec(), score.to_string().into_bytes()].concat());
         }),
         ValueRef::Stream(stream) => elements.push(stream.len().to_string().into_bytes()),
+        ValueRef::Json(_) | ValueRef::Bloom(_) => unreachable!("these tests make none"),
     }
     let key = String::from_utf8_lossy(entry.key());
     let line = format!("{key} {} {:?} {elements:?}\n", entry.encoding_name(), entry.stamp());

@@ -29,6 +29,18 @@ const DATA_ERRORS: &[&str] = &[
     "ERR The stream has exhausted",
     "ERR Library ",
     "ERR Function ",
+    "Existing key has wrong Redis type",
+    "ERR could not perform this operation on a key",
+    "ERR new objects must be created",
+    "ERR Path does not exist",
+    "Err wrong static path",
+    "ERR array index out of range",
+    "ERR index out of bounds",
+    "ERR numeric overflow",
+    "ERR result is not a number",
+    "ERR item exists",
+    "ERR not found",
+    "ERR invalid offset - ",
 ];
 
 /// Parts of script errors that mean the script needs something this server lacks.

@@ -33,12 +33,17 @@ fn lolwut(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 pub const MODULE: Command<NodeFn> = Command::container(
     CommandSpec::new("module", -2, Group::Server)
         .since("4.0.0")
-        .doc("Varies by subcommand.", "Module commands; modules are not supported."),
+        .doc("Varies by subcommand.", "Module commands; no module can be loaded."),
     |_, _| Err(CommandError::arity("module")),
     &[&MODULE_HELP, &MODULE_LIST, &MODULE_LOAD, &MODULE_LOADEX, &MODULE_UNLOAD],
 );
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
+
+/// The modules of Redis whose types are built in here. Libraries look for these names before they use the commands.
+pub(crate) const MODULES: [(&str, Group); 2] = [("ReJSON", Group::Json), ("bf", Group::Bloom)];
+/// The version of those modules in Redis 8.8.
+pub(crate) const MODULE_VERSION: i64 = 80800;
 
 const MODULE_LIST: Command<NodeFn> = Command::new(
     CommandSpec::new("module|list", 2, Group::Server)
@@ -47,7 +52,14 @@ const MODULE_LIST: Command<NodeFn> = Command::new(
         .doc("O(1)", "Lists modules.")
         .tips(&["nondeterministic_output_order"]),
     |cx, _| {
-        cx.reply.array(0);
+        cx.reply.array(MODULES.len());
+        for (name, _) in MODULES {
+            cx.reply.map(4);
+            ["name", name, "ver"].into_iter().for_each(|word| cx.reply.text(word));
+            cx.reply.integer(MODULE_VERSION);
+            ["path", "", "args"].into_iter().for_each(|word| cx.reply.text(word));
+            cx.reply.array(0);
+        }
         Ok(After::Done)
     },
 );
@@ -90,7 +102,7 @@ const MODULE_HELP: Command<NodeFn> = Command::new(
         super::help(
             cx.reply,
             "MODULE",
-            &["LIST", "    Return a list of loaded modules: there are none."],
+            &["LIST", "    Return a list of the modules whose types are built in."],
         );
         Ok(After::Done)
     },

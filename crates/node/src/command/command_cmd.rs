@@ -147,6 +147,8 @@ const CATEGORY_NAMES: &[(AclCategories, &str)] = &[
     (AclCategories::CONNECTION, "@connection"),
     (AclCategories::TRANSACTION, "@transaction"),
     (AclCategories::SCRIPTING, "@scripting"),
+    (AclCategories::JSON, "@json"),
+    (AclCategories::BLOOM, "@bloom"),
 ];
 
 const KEY_FLAG_NAMES: &[(KeyFlags, &str)] = &[
@@ -232,7 +234,8 @@ fn list(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let names: Vec<&str> = if args.len() == 2 {
         filtered(cx.node, |_| true)
     } else if args.len() == 5 && args.is(2, "filterby") && args.is(3, "module") {
-        Vec::new()
+        let module = super::about::MODULES.iter().find(|(name, _)| name.as_bytes() == args.at(4));
+        filtered(cx.node, |spec| module.is_some_and(|(_, group)| spec.group == *group))
     } else if args.len() == 5 && args.is(2, "filterby") && args.is(3, "aclcat") {
         let wanted = CATEGORY_NAMES
             .iter()

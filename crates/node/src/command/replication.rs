@@ -169,6 +169,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         let after = feed(cx, input);
         cx.session.lacks_table |=
             args.is(1, "capa") && args.iter().any(|word| word == replay::TABLE_CAPA.as_bytes());
+        cx.session.takes_module_types |= crate::module_types::is_announced_by(args);
         if args.is(1, "backup-follower") {
             info.follower.store(args.is(2, "1"), Ordering::Relaxed);
         }
@@ -267,6 +268,8 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let has_keys =
         || cx.keys.held().each().any(|it| (0..databases).any(|db| !it.db(db).is_empty()));
     cx.node.ha().admit_sync(args, has_keys).map_err(CommandError::new)?;
+    let full_sync = resp::OwnedArgs::from_parts(&["PSYNC", "?", "-1"]);
+    let args = if cx.node.admit_reader(cx.session, args)? { *args } else { full_sync.as_args() };
     let pending_output = !cx.reply.is_empty();
     let info = std::sync::Arc::clone(&cx.session.info);
     if cx.session.greeted_with.is_some() {
@@ -278,7 +281,7 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let input = MasterInput::Sync {
         conn: ConnId(info.id),
         peer_ip: peer_ip(info.peer(), info.unix),
-        args: *args,
+        args,
         pending_output,
     };
     let after = feed(cx, input);

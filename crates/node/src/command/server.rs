@@ -439,6 +439,7 @@ impl Node {
         if std::mem::take(&mut session.counts_for_router) {
             self.replay.routers.leave(session.info.router_id);
         }
+        self.forget_older(&session.info);
         self.clients.remove(session.id());
         self.forget_client_memory(&session.info);
         self.note_link_lost(&session.info);

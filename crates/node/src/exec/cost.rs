@@ -28,6 +28,8 @@ pub(crate) enum Cost {
     Limited,
     /// The sizes of its values.
     Values,
+    /// The sizes of its documents and arguments, unless a path may search, which costs more than the document's size.
+    Paths,
     /// INFO, which waits briefly for a taken stripe and then uses its last known figures.
     Report,
     /// Unbounded if it has this word at this position.
@@ -41,7 +43,9 @@ impl Cost {
     pub(crate) fn of(spec: &CommandSpec, run: Run) -> Cost {
         match spec.name {
             "set" | "setex" | "psetex" | "mset" | "msetnx" | "blpop" | "brpop" | "lmove"
-            | "blmove" | "rpoplpush" | "brpoplpush" | "debug" => Cost::Constant,
+            | "blmove" | "rpoplpush" | "brpoplpush" | "debug" | "bf.add" | "bf.madd" => {
+                Cost::Constant
+            }
             "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" | "srandmember" | "hrandfield"
             | "zrandmember" => Cost::Count,
             "lrange" | "zrange" | "zrevrange" => Cost::Ranks,
@@ -51,7 +55,9 @@ impl Cost {
             "info" => Cost::Report,
             "replconf" => Cost::UnboundedWith(1, "replaced"),
             "cluster|syncslots" => Cost::UnboundedWith(2, "hold"),
-            "save" | "flushall" | "flushdb" | "lcs" | "restore" => Cost::Unbounded,
+            "save" | "flushall" | "flushdb" | "lcs" | "restore" | "bf.reserve" | "bf.insert"
+            | "bf.loadchunk" => Cost::Unbounded,
+            _ if spec.group == Group::Json => Cost::Paths,
             _ if spec.flags.contains(Flags::WALKS) => Cost::Unbounded,
             _ if spec.group == Group::Scripting && spec.flags.contains(Flags::ALL_STRIPES) => {
                 Cost::Unbounded
@@ -95,6 +101,7 @@ fn elements(command: CommandRef, args: &Args<'_>, keys: &Keys<'_>) -> usize {
     let bound = match command.cost {
         Cost::Constant | Cost::Report | Cost::UnboundedWith(..) => return 0,
         Cost::Unbounded => return LONG,
+        Cost::Paths if args.tail(2).iter().any(may_be_costly) => return LONG,
         Cost::Count => return number(2).map_or(0, |count| count.unsigned_abs() as usize),
         Cost::Ranks if len == 4 || (len == 5 && args.is(4, "withscores")) => {
             let ranks = number(2).zip(number(3)).filter(|(from, to)| (*from < 0) == (*to < 0));
@@ -117,6 +124,13 @@ fn elements(command: CommandRef, args: &Args<'_>, keys: &Keys<'_>) -> usize {
     }
 }
 
+/// Whether an argument of a JSON command is long, or may be a path with a descent, a filter or a union.
+fn may_be_costly(arg: &[u8]) -> bool {
+    let is_value = || matches!(arg, [b'{' | b'"', ..]);
+    let may_search = || arg.windows(2).any(|pair| pair == b".." || matches!(pair[0], b'?' | b','));
+    arg.len() > 16 << 10 || (!is_value() && may_search())
+}
+
 fn size(entry: &Entry) -> usize {
     match entry.value() {
         ValueRef::Str(text) => text.len() / BYTES_PER_ELEMENT,
@@ -125,5 +139,7 @@ fn size(entry: &Entry) -> usize {
         ValueRef::Hash(hash) => hash.len(),
         ValueRef::Zset(zset) => zset.len(),
         ValueRef::Stream(stream) => stream.len() as usize,
+        ValueRef::Json(document) => document.root().size().data / 8,
+        ValueRef::Bloom(filter) => filter.bytes() / BYTES_PER_ELEMENT,
     }
 }

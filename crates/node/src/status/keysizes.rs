@@ -11,7 +11,7 @@ use structures::ValueRef;
 const KINDS: [&str; 5] =
     ["strings_sizes", "lists_items", "sets_items", "zsets_items", "hashes_items"];
 
-/// The index of its kind, and its size. Streams have no histogram.
+/// The index of its kind, and its size. The other types have no histogram.
 fn measure(value: ValueRef<'_>) -> Option<(usize, usize)> {
     Some(match value {
         ValueRef::Str(text) => (0, text.len()),
@@ -19,7 +19,7 @@ fn measure(value: ValueRef<'_>) -> Option<(usize, usize)> {
         ValueRef::Set(set) => (2, set.len()),
         ValueRef::Zset(zset) => (3, zset.len()),
         ValueRef::Hash(hash) => (4, hash.len()),
-        ValueRef::Stream(_) => return None,
+        ValueRef::Stream(_) | ValueRef::Json(_) | ValueRef::Bloom(_) => return None,
     })
 }
 

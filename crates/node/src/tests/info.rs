@@ -72,7 +72,7 @@ const FIELDS: &[(&str, &str)] = &[
         "used_cpu_sys used_cpu_user used_cpu_sys_children used_cpu_user_children used_cpu_sys_main_thread \
          used_cpu_user_main_thread",
     ),
-    ("Modules", ""),
+    ("Modules", "module module"),
     ("Errorstats", ""),
     ("Cluster", "cluster_enabled"),
     ("Keyspace", ""),

@@ -169,7 +169,10 @@ fn histograms() {
 fn what_is_not_here() {
     let mut kit = Kit::default();
     kit.check(&[
-        ("module list", "*0"),
+        (
+            "module list",
+            "*2 *8 $4 name $6 ReJSON $3 ver :80800 $4 path $0  $4 args *0 *8 $4 name $2 bf $3 ver :80800 $4 path $0  $4 args *0",
+        ),
         ("module foo", "-ERR unknown subcommand 'foo'. Try MODULE HELP."),
         ("module load /x.so", "-ERR Redoubt does not load modules"),
         ("module unload foo", "-ERR Error unloading module: no such module with that name"),

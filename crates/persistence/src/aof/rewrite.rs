@@ -6,6 +6,7 @@
 use resp::{encode_command, push_array_len, push_bulk};
 use std::io;
 use stdx::{Draft, Relieve};
+use structures::bloom::Bloom;
 use structures::{
     Dedup, Elem, Part, PartsFrame, Pending, SomeParts, StrRef, Stream, StreamGroup, StreamId,
     ValueRef,
@@ -62,6 +63,8 @@ pub fn draft_commands(
             }
         }
         ValueRef::Stream(stream) => stream_commands(out, relieve, key, stream)?,
+        ValueRef::Json(document) => json_command(out, relieve, key, document.view())?,
+        ValueRef::Bloom(filter) => bloom_commands(out, relieve, key, filter)?,
     }
     batch.end(&mut out.bytes);
     push_expiry(&mut out.bytes, key, expire_at);
@@ -112,6 +115,51 @@ fn set_command(
     }
     out.bytes.extend_from_slice(b"\r\n");
     Ok(())
+}
+
+fn json_command(
+    out: &mut Draft,
+    relieve: Relieve<'_>,
+    key: &[u8],
+    root: json::View<'_>,
+) -> io::Result<()> {
+    let mut len = 0;
+    root.each_piece(&mut |piece| {
+        len += piece.len();
+        out.relieve_if_full(relieve)
+    })?;
+    push_array_len(&mut out.bytes, 4);
+    [b"JSON.SET", key, b"$"].iter().for_each(|word| push_bulk(&mut out.bytes, word));
+    out.bytes.extend_from_slice(format!("${len}\r\n").as_bytes());
+    root.each_piece(&mut |piece| {
+        out.bytes.extend_from_slice(piece);
+        out.relieve_if_full(relieve)
+    })?;
+    out.bytes.extend_from_slice(b"\r\n");
+    Ok(())
+}
+
+/// The header makes empty bitmaps, so pieces of zeros are left out.
+fn bloom_commands(
+    out: &mut Draft,
+    relieve: Relieve<'_>,
+    key: &[u8],
+    filter: &Bloom,
+) -> io::Result<()> {
+    encode_command(&mut out.bytes, &[b"BF.LOADCHUNK", key, b"1", &filter.header()]);
+    let mut cursor = 1;
+    filter.layers().iter().try_for_each(|layer| {
+        layer.bitmap.each_piece(&mut |piece| {
+            cursor += piece.len();
+            if piece.iter().any(|byte| *byte != 0) {
+                encode_command(
+                    &mut out.bytes,
+                    &[b"BF.LOADCHUNK", key, cursor.to_string().as_bytes(), piece],
+                );
+            }
+            out.relieve_if_full(relieve)
+        })
+    })
 }
 
 /// The elements of one command, which begins with their number.

@@ -157,11 +157,9 @@ impl<R: Read> Decoder<'_, R> {
                     .stream(self.options.limits.stream_dedup_window)?;
                 Ok(Some(Value::Stream(stream)))
             }
+            TYPE_MODULE_2 => super::module_value::read(self.src).map(Some),
             code if type_name(code).is_some() => {
-                let at = self.src.offset();
-                let module = (code == TYPE_MODULE_2).then(|| self.src.length().ok()).flatten();
-                let kind = module.map(|id| RdbErrorKind::ModuleType { name: module_type_name(id) });
-                Err(RdbError::new(at, kind.unwrap_or(RdbErrorKind::UnsupportedType { code })))
+                Err(RdbError::new(self.src.offset(), RdbErrorKind::UnsupportedType { code }))
             }
             code => {
                 let found = format!("byte {code:#04x}");
@@ -482,12 +480,6 @@ impl<R: Read> Decoder<'_, R> {
         }
         Ok(())
     }
-}
-
-/// A module type's ID is its name in nine digits of URL-safe base 64, then ten bits of version.
-pub(super) fn module_type_name(id: u64) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9).map(|at| char::from(DIGITS[(id >> (58 - 6 * at)) as usize & 63])).collect()
 }
 
 /// A time that a field can have.

@@ -17,10 +17,11 @@
 use std::convert::Infallible;
 
 use structures::{
-    Elem, Hash, List, ListNode, PagedStr, Part, PartsFrame, Set, SetRepr, StrRef, ValueRef, Zset,
+    Elem, Hash, List, ListNode, Part, PartsFrame, Set, SetRepr, StrRef, ValueRef, Zset,
 };
 
 use super::codes::*;
+use super::module_value::{put_bloom, put_json};
 use super::stream_value::{put_stream, stream_type};
 use crate::lzf;
 
@@ -119,7 +120,11 @@ pub fn encode_frame(
         ValueRef::Hash(hash) => {
             (hash.len(), hash.has_times().then(|| push_first_time(&mut before, hash)))
         }
-        ValueRef::Str(_) | ValueRef::List(_) | ValueRef::Stream(_) => {
+        ValueRef::Str(_)
+        | ValueRef::List(_)
+        | ValueRef::Stream(_)
+        | ValueRef::Json(_)
+        | ValueRef::Bloom(_) => {
             unreachable!("no value of elements in any order")
         }
     };
@@ -214,6 +219,7 @@ fn type_code(value: ValueRef<'_>, options: &EncodeOptions) -> u8 {
         ValueRef::Zset(zset) if zset.as_listpack().is_some() => TYPE_ZSET_LISTPACK,
         ValueRef::Zset(_) => TYPE_ZSET_2,
         ValueRef::Stream(stream) => stream_type(stream, options),
+        ValueRef::Json(_) | ValueRef::Bloom(_) => TYPE_MODULE_2,
     }
 }
 
@@ -248,51 +254,75 @@ fn put_value<S: Sink>(
         ValueRef::Hash(hash) => put_hash(out, hash, compress),
         ValueRef::Zset(zset) => put_zset(out, zset, compress),
         ValueRef::Stream(stream) => put_stream(out, stream, options),
+        ValueRef::Json(document) => put_json(out, document, compress),
+        ValueRef::Bloom(filter) => put_bloom(out, filter, compress),
     }
 }
 
-fn put_str<S: Sink>(out: &mut S, text: StrRef<'_>, compress: bool) -> Result<(), S::Error> {
+pub(super) fn put_str<S: Sink>(
+    out: &mut S,
+    text: StrRef<'_>,
+    compress: bool,
+) -> Result<(), S::Error> {
     match text {
         StrRef::Int(value) => push_int(out.bytes(), value),
         StrRef::Bytes(bytes) => out.string(bytes, compress),
-        StrRef::Paged(pages) => return put_pages(out, pages, compress),
+        StrRef::Paged(pages) => {
+            return put_pieces(out, &|each| pages.pieces().try_for_each(each), compress);
+        }
     }
     out.relieve()
 }
 
-/// The length of a compressed string stands before it. So pages that do not fit [`Sink::KEPT_MAX`] are compressed twice.
-fn put_pages<S: Sink>(out: &mut S, pages: &PagedStr, compress: bool) -> Result<(), S::Error> {
-    let (mut kept, mut kept_pages, mut packed) = (Vec::new(), 0, 0);
-    if compress {
-        for page in pages.pieces() {
+/// Takes one piece of a long string.
+type EachPiece<'a, E> = &'a mut dyn FnMut(&[u8]) -> Result<(), E>;
+
+/// A string whose `pieces` are walked twice, because its lengths stand before it. Pieces that do not fit [`Sink::KEPT_MAX`] are also
+/// compressed twice.
+pub(super) fn put_pieces<S: Sink>(
+    out: &mut S,
+    pieces: &impl Fn(EachPiece<'_, S::Error>) -> Result<(), S::Error>,
+    compress: bool,
+) -> Result<(), S::Error> {
+    let (mut kept, mut kept_pieces, mut packed, mut len) = (Vec::new(), 0, 0, 0);
+    pieces(&mut |piece| {
+        len += piece.len();
+        if compress {
             let before = kept.len();
-            lzf::compress(page, &mut kept, usize::MAX);
+            lzf::compress(piece, &mut kept, usize::MAX);
             packed += kept.len() - before;
             if before < S::KEPT_MAX {
-                kept_pages += 1;
+                kept_pieces += 1;
             } else {
                 kept.truncate(before);
             }
-            out.pause()?;
         }
-    }
-    let compress = compress && packed + SAVED_MIN <= pages.len();
+        out.pause()
+    })?;
+    let compress = compress && packed + SAVED_MIN <= len;
     if compress {
-        push_lzf_head(out.bytes(), packed, pages.len());
+        push_lzf_head(out.bytes(), packed, len);
+        let is_complete = kept.len() == packed;
         out.bytes().append(&mut kept);
+        if is_complete {
+            return out.relieve();
+        }
     } else {
-        push_length(out.bytes(), pages.len() as u64);
+        push_length(out.bytes(), len as u64);
+        kept_pieces = 0;
     }
     drop(kept);
-    for page in pages.pieces().skip(if compress { kept_pages } else { 0 }) {
-        if compress {
-            lzf::compress(page, out.bytes(), usize::MAX);
+    pieces(&mut |piece| {
+        if kept_pieces > 0 {
+            kept_pieces -= 1;
+        } else if compress {
+            lzf::compress(piece, out.bytes(), usize::MAX);
             out.pause()?;
         } else {
-            out.bytes().extend_from_slice(page);
+            out.bytes().extend_from_slice(piece);
         }
-        out.relieve()?;
-    }
+        out.relieve()
+    })?;
     out.relieve()
 }
 

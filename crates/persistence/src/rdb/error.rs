@@ -59,8 +59,10 @@ pub enum RdbErrorKind {
     },
     /// A value of a type that a module defines.
     ModuleType {
-        /// The type's name, such as `vectorset` or `ReJSON-RL`.
+        /// The type's name, such as `vectorset` or `TSDB-TYPE`.
         name: String,
+        /// The version of its encoding.
+        version: u16,
     },
     /// An element that was stored by itself occurs twice in a collection that can't hold it twice.
     /// (Inside a packed container that is [`RdbErrorKind::Malformed`].)
@@ -142,9 +144,16 @@ impl fmt::Display for RdbError {
                 let name = type_name(*code).unwrap_or("unknown");
                 write!(f, "unsupported type {} ({name})", code_in_file(*code))?;
             }
-            RdbErrorKind::ModuleType { name } => {
-                let feature = if name == "vectorset" { "vector sets" } else { "modules" };
-                write!(f, "unsupported type '{name}' ({feature} are not supported)")?;
+            RdbErrorKind::ModuleType { name, version } => {
+                let what = match name.as_str() {
+                    "vectorset" => "vector sets are",
+                    "bloomfltr" => "Valkey's Bloom filters are",
+                    structures::JSON_TYPE | structures::BLOOM_TYPE => {
+                        &format!("its encoding {version} is")
+                    }
+                    _ => "modules are",
+                };
+                write!(f, "unsupported type '{name}' ({what} not supported)")?;
             }
             RdbErrorKind::DuplicateElement { code } => {
                 let name = type_name(*code).unwrap_or("unknown");

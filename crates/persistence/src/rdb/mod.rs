@@ -7,6 +7,7 @@ mod decode;
 mod draft;
 mod encode;
 mod error;
+mod module_value;
 mod reader;
 mod source;
 mod stream;

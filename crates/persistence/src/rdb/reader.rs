@@ -13,6 +13,9 @@ use std::io::Read;
 use super::codes::*;
 use super::decode::{DecodeOptions, Decoded, Loaded, Scratch, decode_value};
 use super::error::{RdbError, RdbErrorKind};
+use super::module_value::{
+    ITEM_DOUBLE, ITEM_END, ITEM_FLOAT, ITEM_SIGNED, ITEM_STRING, ITEM_UNSIGNED, module_type_name,
+};
 use super::source::Source;
 
 /// How an RDB is read.
@@ -358,14 +361,8 @@ impl<R: Read> Parser<R> {
     /// Passes over what a module stored beside the keys: its id, when it wants the data, and items
     /// that say their own kind. An unused module writes no string, and one that is unknown is trusted only with zeros.
     fn skip_module_aux(&mut self) -> Result<(), RdbError> {
-        const ITEM_END: u64 = 0;
-        const ITEM_SIGNED: u64 = 1;
-        const ITEM_UNSIGNED: u64 = 2;
-        const ITEM_FLOAT: u64 = 3;
-        const ITEM_DOUBLE: u64 = 4;
-        const ITEM_STRING: u64 = 5;
         const NAMED_MAX: usize = 16;
-        let name = super::decode::module_type_name(self.src.length()?);
+        let name = module_type_name(self.src.length()?);
         let known = stdx::modules::keyless_data(&name);
         let at = self.src.offset();
         let item = self.src.length()?;

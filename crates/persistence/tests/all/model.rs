@@ -61,6 +61,10 @@ impl Model {
     pub fn of(value: &Value) -> Model {
         match value {
             Value::Str(text) => Model::Str(text.clone()),
+            Value::Json(document) => Model::Str(document.view().to_text()),
+            Value::Bloom(filter) => {
+                Model::Str([filter.header(), filter.chunk(0, filter.bytes())].concat())
+            }
             Value::List(list) => {
                 let elements: Vec<_> = list.iter().map(|e| e.to_vec()).collect();
                 assert_eq!(elements.len(), list.len());
@@ -144,6 +148,8 @@ pub fn as_ref(value: &Value) -> ValueRef<'_> {
         Value::Hash(hash) => ValueRef::Hash(hash),
         Value::Zset(zset) => ValueRef::Zset(zset),
         Value::Stream(stream) => ValueRef::Stream(stream),
+        Value::Json(document) => ValueRef::Json(document),
+        Value::Bloom(filter) => ValueRef::Bloom(filter),
     }
 }
 
@@ -156,6 +162,7 @@ pub fn encoding(value: &Value) -> &'static str {
         Value::Hash(hash) => hash.encoding(),
         Value::Zset(zset) => zset.encoding(),
         Value::Stream(_) => "stream",
+        Value::Json(_) | Value::Bloom(_) => "raw",
     }
 }
 

@@ -48,6 +48,13 @@ fn seeds() -> Vec<Vec<u8>> {
         );
         all.push(file(version, &record));
     }
+    let (document, filter) =
+        (crate::modules::document(r#"{"a":[1,0.5,"é"]}"#), crate::modules::filter(2, 5));
+    for value in [ValueRef::Json(&document), ValueRef::Bloom(&filter)] {
+        let mut record = Vec::new();
+        encode_key_record(&mut record, b"m", value, None, Access::None, &EncodeOptions::default());
+        all.push(file(10, &record));
+    }
     all.push(file(
         10,
         &[b"\x12\x01k\x02\x02", &string(&listpack(&["a", "5"]))[..], b"\x01\x01p"].concat(),
@@ -137,6 +144,17 @@ fn use_value(value: &mut Value, options: &DecodeOptions) {
             assert_eq!(zset.iter().rev().count(), zset.len());
         }
         Value::Stream(stream) => use_stream(stream, options),
+        Value::Json(document) => {
+            let (path, budget) =
+                (json::Path::parse(b"$..*").unwrap(), &mut json::Budget::unlimited());
+            document.clear(&path, budget).unwrap();
+        }
+        Value::Bloom(filter) => {
+            assert_eq!(
+                filter.add(b"new", &mut |bytes| bytes < 1 << 20).is_ok(),
+                filter.contains(b"new")
+            );
+        }
     }
 }
 
@@ -244,7 +262,8 @@ fn damaged_payloads_fare_as_in_a_real_server() {
         // Type and value without the key `k`, for those that begin with a key of that length.
         let body = &seed[9..seed.len() - 9];
         let (code, key_len) = (body[0], body[1]);
-        if code > 18 || key_len != 1 {
+        // That server has no modules, whose code is 7.
+        if code > 18 || code == 7 || key_len != 1 {
             continue;
         }
         let mut body = body[3..].to_vec();

@@ -265,7 +265,7 @@ fn set_listpacks_of_version_11() {
 
 #[test]
 fn types_that_are_not_supported_are_named() {
-    for code in [6, 7, 28] {
+    for code in [6, 28] {
         let bytes =
             file(12, &[record(0, "before", b"\x01x"), record(code, "the key", b"")].concat());
         let error = read(&bytes).unwrap_err();

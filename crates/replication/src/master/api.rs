@@ -46,6 +46,9 @@ impl RdbFilter {
 /// capabilities that it does not know, and has no way of its own to tell the version.
 pub const RDB_CAPA: &str = "rdb12";
 
+/// The same for a replica or follower that has JSON documents and Bloom filters.
+pub const TYPES_CAPA: &str = "json-bloom";
+
 /// What a replica announces (`REPLCONF capa`) that can take the stream over a second connection while the data
 /// come over the first. The answer to its PSYNC has this word behind the offset, and then the number of the
 /// first connection. The second one says `REPLCONF stream-beside number`, and asks for the stream from that offset

@@ -40,7 +40,7 @@ use stdx::{MonoMs, Prng, ViewAddrs};
 
 pub use api::{
     BESIDE, JobId, MasterInput, MasterOptions, MasterOutput, OutputLimit, RDB_CAPA, RdbFilter,
-    SEEN_AT_GATEWAY, SyncStats, Transport, Upstream,
+    SEEN_AT_GATEWAY, SyncStats, TYPES_CAPA, Transport, Upstream,
 };
 
 pub use failover::{FailoverRequest, FailoverState, FailoverStep};

@@ -328,6 +328,8 @@ impl ReplicaLink {
             rdb,
             b"capa",
             beside,
+            b"capa",
+            crate::TYPES_CAPA.as_bytes(),
             // Last: Redis refuses this option, after it has taken the ones before.
             b"version",
             VALKEY_VERSION,
@@ -490,7 +492,8 @@ impl ReplicaLink {
         if let Some(views) = &self.options.views {
             say(&[b"REPLCONF", b"announced-views", views.to_string().as_bytes()]);
         }
-        say(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", BESIDE.as_bytes(), number]);
+        let (types, beside) = (crate::TYPES_CAPA.as_bytes(), BESIDE.as_bytes());
+        say(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", types, beside, number]);
         let (id, next) = (replid.to_string(), (offset + 1).to_string());
         let mut ask = Vec::new();
         resp::encode_command(&mut ask, &[b"PSYNC", id.as_bytes(), next.as_bytes()]);

@@ -61,6 +61,8 @@ fn the_handshake_is_that_of_a_real_replica() {
             "rdb12",
             "capa",
             "stream-beside",
+            "capa",
+            "json-bloom",
             "version",
             "9.1.0",
         ]),

@@ -352,6 +352,8 @@ fn play_replica(script: &str, options: ReplicaOptions) {
             "rdb12",
             "capa",
             "stream-beside",
+            "capa",
+            "json-bloom",
             "version",
             "9.1.0",
         ]),

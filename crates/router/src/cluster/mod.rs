@@ -185,9 +185,10 @@ pub fn route(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Rou
     if slots.all(|slot| Some(slot) == first) {
         return Ok(Route::Unchanged(first));
     }
-    let (parts, positions) = split(args, if spec.name == "mset" { 2 } else { 1 });
+    let (parts, positions) =
+        split(args, if spec.name == "mset" { 2 } else { 1 }, usize::from(spec.name == "json.mget"));
     let merge = match spec.name {
-        "mget" => Merge::Values(positions),
+        "mget" | "json.mget" => Merge::Values(positions),
         "mset" => Merge::First,
         "del" | "unlink" | "exists" | "touch" => Merge::Sum,
         _ => return Err(CROSSSLOT.into()),
@@ -195,15 +196,22 @@ pub fn route(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Rou
     Ok(Route::FanOut(Plan { parts, merge }))
 }
 
-/// Splits a command whose arguments are groups of `step`, each starting with a key. Also returns the groups in each part.
-pub fn split(args: &Args<'_>, step: usize) -> (Vec<Part>, Vec<Vec<usize>>) {
+/// Splits a command whose arguments are groups of `step`, each starting with a key. Every part ends with its last `shared` arguments.
+/// Also returns the groups in each part.
+pub fn split(args: &Args<'_>, step: usize, shared: usize) -> (Vec<Part>, Vec<Vec<usize>>) {
     let mut by_slot = BTreeMap::<u16, Vec<usize>>::new();
-    for group in 0..(args.len() - 1) / step {
+    for group in 0..(args.len() - 1 - shared) / step {
         by_slot.entry(key_hash_slot(&args[1 + group * step])).or_default().push(group);
     }
     let part = |(slot, groups): (u16, Vec<usize>)| {
         let words = groups.iter().flat_map(|group| args.tail(1 + group * step).iter().take(step));
-        (Part::new(Some(slot), args.iter().take(1).chain(words)), groups)
+        (
+            Part::new(
+                Some(slot),
+                args.iter().take(1).chain(words).chain(args.iter().skip(args.len() - shared)),
+            ),
+            groups,
+        )
     };
     by_slot.into_iter().map(part).unzip()
 }

@@ -140,7 +140,7 @@ impl Scan {
             (Purpose::Flush { has_deleted }, Some(_)) => {
                 let mut unlink = OwnedArgs::from_parts(&["UNLINK"]);
                 keys.iter().for_each(|key| unlink.push(&scope.database.stored(key)));
-                let (parts, _) = super::split(&unlink.as_args(), 1);
+                let (parts, _) = super::split(&unlink.as_args(), 1, 0);
                 return Some(Merged::Continue(Plan {
                     parts,
                     merge: Merge::Flushed { cursor, has_deleted },

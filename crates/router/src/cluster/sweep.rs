@@ -81,7 +81,7 @@ impl Sweeper {
             Goal::Flush if !self.names.is_empty() => {
                 let mut unlink = OwnedArgs::from_parts(&["UNLINK"]);
                 std::mem::take(&mut self.names).iter().for_each(|name| unlink.push(name));
-                let (parts, _) = super::split(&unlink.as_args(), 1);
+                let (parts, _) = super::split(&unlink.as_args(), 1, 0);
                 Merged::Continue(Plan {
                     parts,
                     merge: Merge::Sweep(Sweeper { is_deleting: true, held_bytes: 0, ..self }),

@@ -182,7 +182,8 @@ impl Checker {
                 let (mut client, _) = options.connect(&node.into())?;
                 let ids = topology.ids(node).collect::<Vec<_>>().join(",");
                 // In one piece, or the node would take this for the connection of an older router.
-                let mut hello = crate::frame::command(["HELLO", "2", "ROUTER", "EXPECT", &ids]);
+                let mut hello =
+                    crate::frame::command(["HELLO", "2", "ROUTER", "ROUTER", "EXPECT", &ids]);
                 hello.extend(crate::frame::command(["ROUTER", "DATABASE", "SPREAD"]));
                 client.send_raw(&hello)?;
                 let (greeting, named) = (client.receive()?, client.receive()?);

@@ -278,7 +278,7 @@ fn a_login_is_restored_on_its_own_and_the_node_is_identified_before_any_request(
         session.state.login = Some(frame::command(["AUTH", "pw"]));
         session.input.extend(b"GET k\r\n");
         session.step(&cx);
-        assert_eq!(exchange(&mut session, &cx, ""), "HELLO 2 ROUTER EXPECT ours HELLO 2");
+        assert_eq!(exchange(&mut session, &cx, ""), "HELLO 2 ROUTER ROUTER EXPECT ours HELLO 2");
         assert_eq!(exchange(&mut session, &cx, "-ERR Syntax error\r\n-NOAUTH\r\n"), "AUTH pw");
         assert_eq!(exchange(&mut session, &cx, "+OK\r\n"), "INFO server");
         assert_eq!(exchange(&mut session, &cx, &format!("$11\r\nrun_id:{run_id}\r\n")), expected);
@@ -336,7 +336,7 @@ fn a_login_on_a_channel_travels_with_the_setup_and_the_role_is_still_checked() {
         assert!(session.confirm_link(&cx, 0));
         assert_eq!(
             exchange(&mut session, &cx, ""),
-            "HELLO 2 ROUTER EXPECT ours HELLO 2 AUTH pw HELLO"
+            "HELLO 2 ROUTER ROUTER EXPECT ours HELLO 2 AUTH pw HELLO"
         );
         assert_eq!(exchange(&mut session, &cx, &format!("+OK\r\n-NOAUTH\r\n{login}{role}")), next);
         assert_eq!(&*session.output, login.as_bytes());

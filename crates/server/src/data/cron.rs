@@ -123,6 +123,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
             node.sample_rates();
             node.limit_pushes();
             node.check_hot_keys();
+            node.tend_type_gate();
             node.search_queues();
             if is_active || round.is_multiple_of(40) || node.keyspace().taken().next().is_some() {
                 rehash(node, round as usize / 4);

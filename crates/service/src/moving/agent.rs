@@ -1,5 +1,6 @@
 //! The thread that watches the source and runs the cutover's tasks, one at a time and in order.
 
+use super::compare::{Comparison, Local};
 use super::settings::{self, Carried};
 use super::source::{Connection, Report, is_gone};
 use crate::Options;
@@ -9,11 +10,16 @@ use group::wire::{Attempt, Position};
 use node::Node;
 use node::group_settings::Image;
 use os::mpsc::{Receiver, Sender};
+use os::time::Duration;
 use runtime::Handle;
 use std::sync::Arc;
+use topology::Info;
 
 /// Every machine gives its copy of the source's users this stamp, so that none outranks another.
 const STAMP: [u64; 3] = [0, 0, 1];
+
+/// How long JSON documents and Bloom filters are compared at each look, and at each step of a cutover, which clients wait for.
+const COMPARING: Duration = Duration::from_millis(250);
 
 pub enum Job {
     /// Ask for a report, and perhaps copy the users and settings.
@@ -34,6 +40,7 @@ pub struct Agent {
     pub options: Arc<Options>,
     pub connection: Connection,
     pub data: Handle<server::data::Server>,
+    pub comparison: Comparison,
 }
 
 impl Agent {
@@ -65,7 +72,41 @@ impl Agent {
         let carried = (copies_users && report.obstacle.is_none()).then(|| self.copy_users());
         let carried =
             carried.and_then(|result| result.map_err(|why| report.obstacle = Some(why)).ok());
+        if copies_users && report.obstacle.is_none() {
+            report.obstacle = self.compare(Some(&report.info)).err();
+        }
         Ok((report, carried.unwrap_or_default()))
+    }
+
+    /// Takes a turn at the comparison, or without a `source` ends it. The error is an obstacle to the cutover.
+    fn compare(&mut self, source: Option<&Info>) -> Result<(), String> {
+        let (node, comparison) = (self.data.role().node(), &mut self.comparison);
+        let gate = node.keyspace().type_gate();
+        if !gate.is_open() {
+            *comparison = Comparison::default();
+            return Ok(());
+        }
+        if let Some(machine) = gate.obstacles().get(&keyspace::Objector::Machine) {
+            return Err(format!(
+                "The source has JSON documents or Bloom filters, which {machine} does not support. Upgrade it."
+            ));
+        }
+        // A link that is down is an obstacle by itself, and must not keep the machines from following.
+        if !node.repl().is_link_up() {
+            comparison.restart();
+            return Ok(());
+        }
+        let has_reached = |theirs: &Position| {
+            let own = position_of(node);
+            own.replid == theirs.replid && own.offset >= theirs.offset
+        };
+        let local = Local { keyspace: node.keyspace(), has_reached: &has_reached };
+        let result = self.connection.with_link(|link| match source {
+            Some(info) => comparison.advance(link, &local, info, COMPARING),
+            None => comparison.finish(link, &local, COMPARING),
+        });
+        result.map_err(|failure| self.connection.explain(&failure))?;
+        self.comparison.obstacle().map_or(Ok(()), Err)
     }
 
     fn copy_users(&mut self) -> Result<Carried, String> {
@@ -105,7 +146,14 @@ impl Agent {
             let report = self.connection.report();
             self.look(report, true)?.0.obstacle.map_or(Ok(()), Err)?;
         }
-        self.connection.run(task, attempt).map_err(|failure| self.connection.explain(&failure))
+        let done = self
+            .connection
+            .run(task, attempt)
+            .map_err(|failure| self.connection.explain(&failure))?;
+        if task == Task::Pause {
+            self.compare(None)?;
+        }
+        Ok(done)
     }
 }
 

@@ -85,7 +85,12 @@ impl Follower {
             saved.roster.as_ref().and_then(|it| it.source()),
             saved.source.known.as_ref().map(|it| &it.server),
         ];
-        let agent = Agent { options: Arc::clone(options), connection, data: data.clone() };
+        let agent = Agent {
+            options: Arc::clone(options),
+            connection,
+            data: data.clone(),
+            comparison: Default::default(),
+        };
         runtime::spawn("source", move || agent.run(&inbox, &outbox, &wake))?;
         let unasked = "It has not reached the source yet.".to_owned();
         Ok(Follower {

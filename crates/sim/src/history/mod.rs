@@ -4,6 +4,7 @@
 //! the order of all surviving writes, and no search for a linearization is needed. Queues and expiring
 //! values get their order in the same way: the transaction that writes one also appends to its list.
 
+pub(crate) mod documents;
 mod expiry;
 mod queue;
 #[cfg(test)]
@@ -198,12 +199,10 @@ impl History {
             outcome: Outcome::Unknown,
         });
         match request {
-            Request::Append => (id, vec!["RPUSH".into(), key.into(), id.to_string()]),
+            Request::Append => (id, documents::append(key, id)),
             Request::Pop => (id, vec!["LPOP".into(), companion(key)]),
             Request::Get => (id, vec!["GET".into(), companion(key)]),
-            Request::Read => {
-                (id, vec!["LRANGE".into(), key.into(), format!("-{READ_LENGTH}"), "-1".into()])
-            }
+            Request::Read => (id, documents::read(key, -(READ_LENGTH as i64))),
         }
     }
 

@@ -16,7 +16,7 @@ type Login<'a> = (&'a str, &'a str);
 
 /// The clients' user, which is configured and never changes.
 pub const APP: Login = ("app", "app-secret");
-pub const KEYS: [&str; 2] = ["a", "b"];
+pub const KEYS: [&str; 3] = ["a", "b", "{j}"];
 const SETTING: &str = "slowlog-max-len";
 const TIMEOUT_MS: u64 = 2500;
 

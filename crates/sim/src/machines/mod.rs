@@ -203,7 +203,13 @@ impl Scene {
         self.world.stop_clients();
         let mut data = Data::new();
         for key in clients::KEYS {
-            let reply = self.call(self.hosts[0], CLIENT_PORT, APP, &["LRANGE", key, "0", "-1"]);
+            let words = crate::history::documents::read(key, 0);
+            let reply = self.call(
+                self.hosts[0],
+                CLIENT_PORT,
+                APP,
+                &Vec::from_iter(words.iter().map(String::as_str)),
+            );
             let Outcome::Read(list) = Outcome::of(&reply) else {
                 return Err(format!("LRANGE gives {reply:?}"));
             };

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use stdx::Prng;
 
 /// The lists of each database.
-const KEYS: [&[&str]; 3] = [&["a", "b", "c", "d"], &["e", "f", "g"], &["h"]];
+const KEYS: [&[&str]; 3] = [&["a", "b", "c", "d", "{j}"], &["e", "f", "g", "{k}"], &["h"]];
 const TIMEOUT_MS: u64 = 8000;
 
 pub(super) fn connect(addr: SocketAddr, database: usize) -> Option<Connection> {
@@ -85,7 +85,12 @@ impl Scene {
         let mut data = Data::new();
         for (database, keys) in KEYS.into_iter().enumerate() {
             for key in keys {
-                let reply = self.call((host, NODE_PORT), database, &["LRANGE", key, "0", "-1"])?;
+                let words = crate::history::documents::read(key, 0);
+                let reply = self.call(
+                    (host, NODE_PORT),
+                    database,
+                    &Vec::from_iter(words.iter().map(String::as_str)),
+                )?;
                 let Outcome::Read(list) = Outcome::of(&reply) else {
                     return Err(format!("LRANGE gives {reply:?}"));
                 };

@@ -63,7 +63,7 @@ fn request(prng: &mut Prng) -> Vec<String> {
     let mut words = Vec::new();
     for word in template.split(' ') {
         words.push(match word {
-            "S" | "L" | "H" | "Z" | "T" | "X" | "P" | "B" | "N" | "F" => {
+            "S" | "L" | "H" | "Z" | "T" | "X" | "P" | "B" | "N" | "F" | "J" | "G" => {
                 format!("{}{}", word.to_lowercase(), prng.below(4))
             }
             "v" => prng.hex(1) + &"x".repeat(prng.below(40) as usize),
@@ -81,7 +81,7 @@ fn request(prng: &mut Prng) -> Vec<String> {
 }
 
 /// Upper-case letters are keys of one type each, so that no request meets a wrong one.
-const TEMPLATES: [&str; 54] = [
+const TEMPLATES: [&str; 61] = [
     "SET S v",
     "SET S v PX ms",
     "GETSET S v",
@@ -136,4 +136,11 @@ const TEMPLATES: [&str; 54] = [
     "EVAL ~ 2 N L",
     "SORT T ALPHA STORE L",
     "MSET S v S v",
+    r#"JSON.SET J $ {"n":1,"a":[],"b":true} NX"#,
+    "JSON.NUMINCRBY J $..* 0.1",
+    "JSON.ARRAPPEND J $.a n n",
+    "JSON.DEL J $.a[?(@>5)]",
+    "PEXPIRE J ms",
+    "BF.MADD G v v",
+    "PEXPIRE G ms",
 ];

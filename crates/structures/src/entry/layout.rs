@@ -1,8 +1,10 @@
 //! How an entry's bytes are laid out, and how its parts are written; see `entry.rs` for the picture.
 
+use crate::bloom::Bloom;
 use crate::size::{class_index, class_size};
 use crate::thin::ThinStr;
 use crate::{Hash, List, PagedStr, Set, Stream, Zset};
+use json::Document;
 use std::alloc::{Layout, alloc, handle_alloc_error};
 use std::ptr::{self, NonNull};
 use stdx::{I64_MAX_LEN, parse_i64};
@@ -65,6 +67,10 @@ pub(super) enum Kind {
     Zset,
     /// A [`Stream`].
     Stream,
+    /// A [`Document`].
+    Json,
+    /// A [`Bloom`].
+    Bloom,
 }
 
 /// Kinds by their numbers, filled up to what the four bits can say.
@@ -78,8 +84,8 @@ pub(super) const KINDS: [Kind; 16] = [
     Kind::Hash,
     Kind::Zset,
     Kind::Stream,
-    Kind::Embedded,
-    Kind::Embedded,
+    Kind::Json,
+    Kind::Bloom,
     Kind::Embedded,
     Kind::Embedded,
     Kind::Embedded,
@@ -93,7 +99,7 @@ impl Kind {
     pub(super) const fn slot(self) -> usize {
         match self {
             Kind::Embedded => 0,
-            Kind::Int | Kind::Raw | Kind::Paged | Kind::Stream => 8,
+            Kind::Int | Kind::Raw | Kind::Paged | Kind::Stream | Kind::Json | Kind::Bloom => 8,
             Kind::List | Kind::Set | Kind::Hash | Kind::Zset => COLLECTION,
         }
     }
@@ -127,6 +133,8 @@ const _: () = {
     assert!(size_of::<Zset>() == COLLECTION && align_of::<Zset>() == 8);
     assert!(size_of::<ThinStr>() == 8 && size_of::<Box<PagedStr>>() == 8);
     assert!(size_of::<Stream>() == 8 && align_of::<Stream>() == 8);
+    assert!(size_of::<Document>() == 8 && align_of::<Document>() == 8);
+    assert!(size_of::<Bloom>() == 8 && align_of::<Bloom>() == 8);
     assert!(HEAD == 8);
 };
 
@@ -178,6 +186,8 @@ pub(super) enum Content<'a> {
     Hash(Hash),
     Zset(Zset),
     Stream(Stream),
+    Json(Document),
+    Bloom(Bloom),
 }
 
 impl Content<'_> {
@@ -192,6 +202,8 @@ impl Content<'_> {
             Content::Hash(_) => Kind::Hash,
             Content::Zset(_) => Kind::Zset,
             Content::Stream(_) => Kind::Stream,
+            Content::Json(_) => Kind::Json,
+            Content::Bloom(_) => Kind::Bloom,
         }
     }
 }
@@ -288,6 +300,8 @@ pub(super) unsafe fn write(
             Content::Hash(hash) => slot.cast::<Hash>().write(hash),
             Content::Zset(zset) => slot.cast::<Zset>().write(zset),
             Content::Stream(stream) => slot.cast::<Stream>().write(stream),
+            Content::Json(document) => slot.cast::<Document>().write(document),
+            Content::Bloom(filter) => slot.cast::<Bloom>().write(filter),
         }
         let key_byte = shape.key_len.min(LONG_KEY) as u32;
         ptr.write(Head {

@@ -32,17 +32,23 @@ impl Entry {
             ValueRef::Zset(zset) => {
                 zset.big().is_some_and(|big| is_big::<ScoredMember>(big.table()))
             }
-            ValueRef::Str(_) | ValueRef::List(_) | ValueRef::Stream(_) => false,
+            ValueRef::Str(_)
+            | ValueRef::List(_)
+            | ValueRef::Stream(_)
+            | ValueRef::Json(_)
+            | ValueRef::Bloom(_) => false,
         }
     }
 
-    /// True if a copy of the value shares the memory of the original: long strings, big lists and
-    /// streams. A list costs a pointer for every node of about 8 KiB and a copy of the first and the last
+    /// True if a copy of the value shares the memory of the original: long strings, big lists, streams, documents and
+    /// filters. A list costs a pointer for every node of about 8 KiB and a copy of the first and the last
     /// one, a stream a pointer for every 4 KiB or 100 entries.
     pub fn copies_share(&self) -> bool {
         match self.value() {
             ValueRef::List(list) => list.encoding() == "quicklist",
-            ValueRef::Str(_) | ValueRef::Stream(_) => self.is_bulky(),
+            ValueRef::Str(_) | ValueRef::Stream(_) | ValueRef::Json(_) | ValueRef::Bloom(_) => {
+                self.is_bulky()
+            }
             _ => false,
         }
     }
@@ -58,6 +64,8 @@ impl Entry {
                     || stream.mem_estimate() > PAGE_SIZE
             }
             ValueRef::Set(_) | ValueRef::Hash(_) | ValueRef::Zset(_) => self.goes_in_parts(),
+            ValueRef::Json(document) => document.root().size().memory > PARTS_BYTES,
+            ValueRef::Bloom(filter) => filter.bytes() > PAGE_SIZE,
         }
     }
 
@@ -70,7 +78,7 @@ impl Entry {
             ValueRef::List(list) => Some(list.mem_estimate()),
             ValueRef::Stream(stream) => Some(stream.mem_estimate()),
             ValueRef::Str(StrRef::Paged(text)) => Some(text.len()),
-            ValueRef::Str(_) => None,
+            ValueRef::Str(_) | ValueRef::Json(_) | ValueRef::Bloom(_) => None,
         };
         held.map_or_else(|| self.mem_usage(), |held| self.allocated().saturating_add(held))
     }
@@ -82,6 +90,8 @@ impl Entry {
             ValueRef::Str(StrRef::Paged(text)) => text.unshared_bytes(),
             ValueRef::List(list) => list.unshared_bytes(),
             ValueRef::Stream(stream) => stream.unshared_bytes(),
+            ValueRef::Json(document) => document.root().unshared_bytes(),
+            ValueRef::Bloom(filter) => filter.unshared_bytes(),
             _ => self.mem_usage(),
         }
     }

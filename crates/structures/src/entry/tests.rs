@@ -236,7 +236,7 @@ fn values_of_all_types_come_and_go() {
         let key = vec![b'k'; key_len];
         let mut entry = Entry::new_str(&key, b"text", Some(9));
         for round in 0..3_000 {
-            let value = match prng.below(6) {
+            let value = match prng.below(8) {
                 0 => Value::Str(random_text(&mut prng)),
                 1 => {
                     let mut list = List::new();
@@ -246,6 +246,8 @@ fn values_of_all_types_come_and_go() {
                 2 => Value::Set(Box::default()),
                 3 => Value::Hash(Box::default()),
                 4 => Value::Stream(Stream::new()),
+                5 => Value::Json(json::Value::from(true).into()),
+                6 => Value::Bloom(Bloom::new(Default::default(), &mut |_| true).unwrap()),
                 _ => Value::Zset(Box::default()),
             };
             let keep = prng.chance(70);
@@ -287,6 +289,12 @@ fn fill(entry: &mut Entry, limits: &Limits) {
     } else if let Some(stream) = entry.stream_mut() {
         stream.append(StreamId::new(1, 1), &[b"f", b"v"], limits);
         assert_eq!((entry.type_name(), entry.encoding_name()), ("stream", "stream"));
+    } else if let Some(document) = entry.json_mut() {
+        *document = json::Value::from(false).into();
+        assert_eq!((entry.type_name(), entry.is_module_type()), ("ReJSON-RL", true));
+    } else if let Some(filter) = entry.bloom_mut() {
+        assert_eq!(filter.add(b"m", &mut |_| true), Ok(true));
+        assert_eq!((entry.type_name(), entry.is_module_type()), ("MBbloom--", true));
     } else {
         assert_eq!(entry.type_name(), "string");
     }
@@ -298,6 +306,8 @@ fn fill(entry: &mut Entry, limits: &Limits) {
         ValueRef::Hash(hash) => assert!(hash.contains(b"f")),
         ValueRef::Zset(zset) => assert!(zset.score(b"m").is_some()),
         ValueRef::Stream(stream) => assert!(stream.get(StreamId::new(1, 1)).is_some()),
+        ValueRef::Json(document) => assert_eq!(document.view().to_text(), b"false"),
+        ValueRef::Bloom(filter) => assert!(filter.contains(b"m")),
     }
 }
 

@@ -33,6 +33,7 @@ mod sync_mode;
 mod tasks;
 mod throughput;
 pub mod training;
+mod types;
 
 pub use sync_mode::{TIMEOUT, retry};
 
@@ -48,7 +49,7 @@ use crate::{e2e, paths, recipe};
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, replay, subscribers, pauses, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, types, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, replay, subscribers, pauses, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -101,6 +102,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("peers", peers::run),
     ("throughput", throughput::run),
     ("commands", commands::run),
+    ("types", types::run),
     ("survey", survey::run),
     ("memory", memory::run),
     ("cache-and-queue", cache_and_queue::run),
@@ -203,7 +205,10 @@ pub fn run(options: &Options) -> Result<()> {
     // These do not time the filling of large data sets.
     if !setting.quick
         && !chosen.iter().all(|(name, _)| {
-            matches!(*name, "peers" | "sync-mode" | "router" | "replay" | "subscribers" | "pauses")
+            matches!(
+                *name,
+                "peers" | "types" | "sync-mode" | "router" | "replay" | "subscribers" | "pauses"
+            )
         })
     {
         touch_memory()?;

@@ -1,4 +1,4 @@
-//! Client libraries that do not come with the Python environment: Node's, redis-rs, and redis-py's sources with its tests.
+//! Client libraries that do not come with the Python environment: Node's, redis-rs, and the sources of redis-py and fakeredis with their tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,7 +20,13 @@ pub fn environment(command: &mut Command, python: &Path) -> Result<()> {
         "E2E_ARQ",
         crate::python::environment("e2e-arq", "tests/e2e/libs/arq-requirements.txt")?,
     );
-    command.env("E2E_REDIS_PY", redis_py_sources(python)?);
+    command.env(
+        "E2E_REDIS_PY",
+        sources(python, "redis", "tests/e2e/requirements.txt", "e2e-redis-py")?,
+    );
+    let pins = "tests/e2e/libs/fakeredis-requirements.txt";
+    command.env("E2E_FAKEREDIS_PYTHON", crate::python::environment("e2e-fakeredis-venv", pins)?);
+    command.env("E2E_FAKEREDIS", sources(python, "fakeredis", pins, "e2e-fakeredis")?);
     command.env("E2E_REDIS_RS", redis_rs_program()?);
     Ok(())
 }
@@ -75,14 +81,15 @@ pub fn node_packages(folder: &str) -> Result<PathBuf> {
     Ok(home)
 }
 
-/// The unpacked source package of redis-py, in the version of the Python environment.
-fn redis_py_sources(python: &Path) -> Result<PathBuf> {
-    let pins = std::fs::read_to_string(paths::root().join("tests/e2e/requirements.txt"))?;
-    let pin =
-        pins.lines().find(|line| line.starts_with("redis==")).context("redis is not pinned")?;
-    let home = paths::target().join("e2e-redis-py");
+/// The unpacked source package of a Python library with its tests, in the version that the file `pins` names.
+fn sources(python: &Path, name: &str, pins: &str, folder: &str) -> Result<PathBuf> {
+    let pins = std::fs::read_to_string(paths::root().join(pins))?;
+    let pin = pins.lines().find(|line| line.split("==").next() == Some(name));
+    let pin = pin.with_context(|| format!("{name} is not pinned"))?;
+    let home = paths::target().join(folder);
     let sources = home.join(pin.replace("==", "-"));
-    if sources.join("tests").is_dir() {
+    let has_tests = || ["tests", "test"].iter().any(|it| sources.join(it).is_dir());
+    if has_tests() {
         return Ok(sources);
     }
     let _ = std::fs::remove_dir_all(&home);
@@ -95,12 +102,12 @@ fn redis_py_sources(python: &Path) -> Result<PathBuf> {
         "--disable-pip-version-check",
         "--no-deps",
         "--no-binary",
-        ":all:",
+        name,
     ];
     run::must(Command::new(python).args(pip).arg(pin).arg("-d").arg(&home))?;
     let package = home.join(format!("{}.tar.gz", pin.replace("==", "-")));
     run::must(Command::new(python).args(["-m", "tarfile", "-e"]).arg(&package).arg(&home))?;
-    if !sources.join("tests").is_dir() {
+    if !has_tests() {
         bail!("{pin} has no tests in its source package");
     }
     Ok(sources)

@@ -98,6 +98,8 @@ fn address(entry: &Entry) -> usize {
         ValueRef::Hash(hash) => std::ptr::from_ref(hash).addr(),
         ValueRef::Zset(zset) => std::ptr::from_ref(zset).addr(),
         ValueRef::Stream(stream) => std::ptr::from_ref(stream).addr(),
+        ValueRef::Json(document) => std::ptr::from_ref(document).addr(),
+        ValueRef::Bloom(filter) => std::ptr::from_ref(filter).addr(),
     }
 }
 
@@ -128,7 +130,7 @@ fn listpack_of(entry: &Entry) -> Option<Vec<u8>> {
             pack.map(|pack| pack.as_bytes().to_vec())
         }
         ValueRef::Zset(zset) => zset.as_listpack().map(|pack| pack.as_bytes().to_vec()),
-        ValueRef::Stream(_) => None,
+        ValueRef::Stream(_) | ValueRef::Json(_) | ValueRef::Bloom(_) => None,
         ValueRef::Set(set) => match set.repr() {
             structures::SetRepr::Listpack(pack) => Some(pack.as_bytes().to_vec()),
             _ => None,
