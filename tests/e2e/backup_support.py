@@ -12,7 +12,7 @@ import urllib.request
 
 import redis
 
-from harness import PATIENCE, PRODUCT, Process, RespError, encode, free_port, redoubt_binary, wait_until
+from harness import PATIENCE, PRODUCT, RELEASES, Process, RespError, encode, free_port, redoubt_binary, wait_until
 from machine import tool
 
 RECOVERY = 3 * PATIENCE
@@ -37,16 +37,16 @@ def address(node):
 
 
 class Follower(Process):
-    def __init__(self, archive, seed, *args, interval="300ms"):
+    def __init__(self, archive, seed, *args, interval="300ms", kind=PRODUCT):
         world = archive.world
         words = ["follow", address(seed), "--to", archive.location, "--interval", interval, *archive.args, *args]
-        super().__init__(world, PRODUCT, "backup", f"follower-{len(world.processes)}", [], args=map(str, words))
+        super().__init__(world, kind, "backup", f"follower-{len(world.processes)}", [], args=map(str, words))
         self.environment = archive.environment
         world.processes.append(self)
         self.start(wait=False)
 
     def command(self):
-        return [redoubt_binary(), "backup", *self.args]
+        return [RELEASES.get(self.kind) or redoubt_binary(), "backup", *self.args]
 
     def wait_exit(self):
         return self.process.wait(RECOVERY)
@@ -164,6 +164,8 @@ READERS = {
     b"hash": (("HGETALL",), lambda flat: dict(pairs(flat))),
     b"zset": (("ZRANGE", 0, -1, "WITHSCORES"), lambda flat: [(member, float(score)) for member, score in pairs(flat)]),
     b"stream": (("XRANGE", "-", "+"), tuple),
+    b"ReJSON-RL": (("JSON.GET",), bytes),
+    b"MBbloom--": (("DUMP",), bytes),
 }
 
 

@@ -7,7 +7,7 @@ import urllib.request
 
 from redis.crc import key_slot
 
-from harness import PATIENCE, PRODUCT, Process, encode, free_port, redoubt_binary, wait_until
+from harness import PATIENCE, PRODUCT, RELEASES, Process, encode, free_port, redoubt_binary, wait_until
 from programs import Aside
 from sync_support import owner_of
 from test_cluster import address, build, members, node_id, wait_whole
@@ -17,10 +17,10 @@ TAG = next(f"{{{n}}}" for n in range(99999) if key_slot(b"%d" % n) == key_slot(b
 
 
 class Router(Process):
-    """Starts at once. The keyword arguments are environment variables."""
+    """Starts at once. Other keyword arguments are environment variables."""
 
-    def __init__(self, world, *args, **environment):
-        super().__init__(world, PRODUCT, "router", f"router-{len(world.processes)}", [], args=map(str, args))
+    def __init__(self, world, *args, kind=PRODUCT, **environment):
+        super().__init__(world, kind, "router", f"router-{len(world.processes)}", [], args=map(str, args))
         self.http_port = free_port()
         self.environment = {**os.environ, **environment}
         world.processes.append(self)
@@ -28,7 +28,7 @@ class Router(Process):
 
     def command(self):
         ports = ["--port", str(self.port), "--http-port", str(self.http_port)]
-        return [redoubt_binary(), "router", "--bind", self.ip, *ports, *self.args]
+        return [RELEASES.get(self.kind) or redoubt_binary(), "router", "--bind", self.ip, *ports, *self.args]
 
     def http(self, path, login=None):
         headers = {"Authorization": b"Basic " + base64.b64encode(login.encode())} if login else {}

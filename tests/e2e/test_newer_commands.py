@@ -207,7 +207,7 @@ def test_other_types_are_refused_by_name(world, write, name):
     payload = run(real, write + ";SAVE;DUMP k")[-1]
     ask = ours.raw().command
     assert name in ask(*write.split()) and name in ask("RESTORE", "k", 0, payload)
-    assert "modules are not supported" in ask("JSON.SET", "k", "$", 1)
+    assert "modules are not supported" in ask("TS.ADD", "k", "*", 1)
     ours.stop()
     shutil.copy(real.dir / "dump.rdb", ours.dir)
     mark = ours.log_mark()

@@ -48,7 +48,7 @@ def rdb(before=b"", after=b""):
 
 TIME_SERIES = b"\7" + text(b"series") + module_id("TSDB-TYPE") + b"\0"
 SET = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nvalue\r\n"
-JSON_SET = b"*4\r\n$8\r\nJSON.SET\r\n$1\r\nj\r\n$1\r\n$\r\n$1\r\n1\r\n"
+TS_ADD = b"*4\r\n$6\r\nTS.ADD\r\n$1\r\nj\r\n$1\r\n*\r\n$1\r\n1\r\n"
 HUGE = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$40000000\r\n" + b"x" * 40_000_000 + b"\r\n"
 
 
@@ -72,10 +72,10 @@ def visible_to_redis(folder):
 
 @pytest.mark.parametrize(("files", "cause", "origin"), [
     ({"dump.rdb": rdb(after=TIME_SERIES)}, "TSDB-TYPE", None),
-    (aof(SET + JSON_SET), "does not load", None),
+    (aof(SET + TS_ADD), "does not load", None),
     *(pytest.param(*it, marks=FULL) for it in [
         ({"dump.rdb": rdb()[:15]}, "does not load", "dump.rdb"),
-        ({"appendonly.aof": SET + JSON_SET}, "does not load", None),
+        ({"appendonly.aof": SET + TS_ADD}, "does not load", None),
         (aof(SET + b"garbage\r\n" + SET), "does not load", "appendonlydir"),
         (aof(HUGE) | {"dump.rdb": rdb()}, "too little memory", "."),
         (aof(HUGE), "too little memory", "appendonlydir/appendonly.aof.manifest"),
@@ -101,7 +101,7 @@ def test_a_refusal_leaves_the_files_of_redis_as_they_were(world, files, cause, o
 
 
 @FULL
-@pytest.mark.parametrize("files", [{"dump.rdb": rdb(after=TIME_SERIES)}, aof(JSON_SET)], ids=["rdb", "aof"])
+@pytest.mark.parametrize("files", [{"dump.rdb": rdb(after=TIME_SERIES)}, aof(TS_ADD)], ids=["rdb", "aof"])
 def test_no_shard_is_founded_on_a_file_that_does_not_load(world, files):
     machine = Group(world, "shards").machines[0]
     machine.args += ["--from", world.dir / "redis"]
@@ -155,7 +155,7 @@ def test_a_kill_at_any_step_leaves_the_data_to_redis_or_to_the_group(world, appe
     assert machine.cmd("DBSIZE") == 2000 and visible_to_redis(machine.data / "redoubt-before-node") == files
 
 
-@pytest.mark.parametrize("files", [{"dump.rdb": rdb(after=TIME_SERIES)}, {"appendonly.aof": SET + JSON_SET}], ids=list)
+@pytest.mark.parametrize("files", [{"dump.rdb": rdb(after=TIME_SERIES)}, {"appendonly.aof": SET + TS_ADD}], ids=list)
 def test_a_container_that_refuses_the_data_leaves_it_in_place(world, files):
     folder, port = world.dir / "volume", free_port()
     put(folder, files)

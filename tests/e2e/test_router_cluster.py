@@ -82,7 +82,7 @@ def test_what_is_refused(world):
         refused += ["SORT a BY w*", "SORT a GET w*"] * (database == 0)
         assert all("not supported by the router" in reply for reply in pipeline(strict, *refused))
         assert pipeline(strict, "MULTI", "FLUSHALL" if database else "FLUSHDB", "EXEC")[2].startswith("EXECABORT")
-    assert strict.command("JSON.GET", "a").startswith("ERR unknown command")
+    assert strict.command("TS.GET", "a").startswith("ERR unknown command")
     # The router knows every command of the nodes.
     names = {name.split("|")[0] for name in cluster.master.cmd("COMMAND", "LIST")}
     for name in names - {"quit", "object", "xgroup", "xinfo"}:

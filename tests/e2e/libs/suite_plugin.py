@@ -1,6 +1,7 @@
 """A plugin of pytest for test-suites of others: writes what came of each test to E2E_SUITE_RESULTS, a line each.
 
-E2E_SUITE_WITHOUT names modules that the suite shall not find, though they are installed.
+E2E_SUITE_WITHOUT names modules that the suite shall not find, though they are installed. E2E_SUITE_VERSION is the version
+that it shall read in INFO, so that it skips nothing. E2E_SUITE_PORTS, as `FROM:TO`, redirects a port that is fixed in the suite.
 """
 
 import os
@@ -10,6 +11,21 @@ for name in filter(None, os.environ.get("E2E_SUITE_WITHOUT", "").split(",")):
     sys.modules[name] = None
 
 _results = {}
+
+
+def pytest_configure():
+    import redis
+
+    if version := os.environ.get("E2E_SUITE_VERSION"):
+        info = redis.Redis.info
+        redis.Redis.info = lambda *args, **options: info(*args, **options) | {"redis_version": version}
+    if ports := os.environ.get("E2E_SUITE_PORTS"):
+        (old, new), connection = map(int, ports.split(":")), redis.Connection.__init__
+
+        def redirected(self, host="localhost", port=6379, **options):
+            connection(self, *(("127.0.0.1", new) if port == old else (host, port)), **options)
+
+        redis.Connection.__init__ = redirected
 
 
 def pytest_runtest_logreport(report):

@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import itertools
+import json
 import random
 import threading
 import traceback
@@ -98,7 +99,7 @@ class Counter(Client):
     def turn(self):
         key = self.rng.choice(list(self.known))
         try:
-            value = self.call("INCR", key)
+            value = self.increment(key)
         except OSError:
             self.unanswered[key] += 1
             raise
@@ -108,7 +109,13 @@ class Counter(Client):
 
     def audit(self, data):
         for key in self.known:
-            self._see(key, int(self.stored(data, key, 0)))
+            self._see(key, self.count(data, key))
+
+    def increment(self, key):
+        return self.call("INCR", key)
+
+    def count(self, data, key):
+        return int(self.stored(data, key, 0))
 
     def _see(self, key, value):
         extra = value - self.known[key]
@@ -116,6 +123,33 @@ class Counter(Client):
         assert extra <= self.unanswered[key], f"doubled: {key} is {value}, after {self.known[key]} increments"
         self.known[key] = value
         self.unanswered[key] -= extra
+
+
+class Documents(Counter):
+    """Counts in JSON documents, and remembers each count in a Bloom filter."""
+
+    def __init__(self, clients, name, user, db):
+        super().__init__(clients, name, user, db)
+        self.added = []
+
+    def increment(self, key):
+        self.call("JSON.SET", key, "$", '{"count":0}', "NX")
+        return int(self.call("JSON.NUMINCRBY", key, ".count", 1))
+
+    def count(self, data, key):
+        return json.loads(self.stored(data, key, '{"count":0}'))["count"]
+
+    def turn(self):
+        super().turn()
+        if self.added:
+            items = self.added[-20:] + self.rng.choices(self.added, k=20)
+            assert set(self.call("BF.MEXISTS", "seen", *items)) == {1}, "lost: the filter has forgotten an item"
+        self.call("BF.ADD", "seen", self.progress)
+        self.added.append(self.progress)
+
+    def audit(self, data):
+        super().audit(data)
+        assert not self.added or self.stored(data, "seen", None), "lost: the filter is gone"
 
 
 class Producer(Client):
@@ -230,7 +264,7 @@ class Subscriber(Client):
 class Clients:
     """Only the clients of the machines in `disturbed`, or with `retired_logins`, may see an error or be cut off."""
 
-    def __init__(self, fleet, seed):
+    def __init__(self, fleet, seed, has_documents):
         self.fleet, self.rng = fleet, random.Random(seed)
         self.disturbed, self.failures, self.is_paused, self.is_closed = set(), [], False, threading.Event()
         # These end before the clients get the new ones, and a router checks a login again on each new link.
@@ -239,6 +273,7 @@ class Clients:
         self.all = [
             Counter(self, "a", "default", 0), Counter(self, "b", "shop", 0), Counter(self, "c", "shop", 1),
             Producer(self), Worker(self), Cache(self), publisher, Subscriber(self, publisher),
+            *([Documents(self, "d", "shop", 1)] if has_documents else []),
         ]
 
     def start(self):

@@ -25,7 +25,9 @@ class Life:
         self.world, self.shape, self.seed, self.first_kind, self.skipped = world, shape, seed, first_kind, skipped
         self.fleet, self.rng, self.serials = Fleet(world), random.Random(seed), itertools.count(1)
         self.machines, self.passwords = self.fleet.machines, self.fleet.passwords
-        self.clients, self.backups = Clients(self.fleet, seed), Backups(self.fleet)
+        # A move's source and the older releases have no JSON.
+        has_documents = shape != "move" and first_kind == PRODUCT
+        self.clients, self.backups = Clients(self.fleet, seed, has_documents), Backups(self.fleet)
         # Former logins, each a user and a password.
         self.overlapping, self.revoked = [], []
         self.settings, self.function_version = {}, None
