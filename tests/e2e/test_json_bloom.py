@@ -129,6 +129,25 @@ def test_they_are_counted_evicted_and_found_by_the_tools(world):
     assert number(node, "stats", "evicted_keys") > 20 and number(node, "memory", "used_memory") < 45 * MIB
 
 
+def test_copies_take_the_memory_that_they_will_take_after_a_restart(world):
+    node, text = world.server(PRODUCT), json.dumps("x" * 60_000)
+    ask = node.raw().command
+    ask("BF.RESERVE", "filter", 0.01, 5_000_000)
+    ask("JSON.SET", "doc", "$", json.dumps([{"set": 0, "merged": 0, "list": []}] * 100))
+    for words in [
+        ("JSON.SET", "doc", "$[*].set", text),
+        ("JSON.ARRAPPEND", "doc", "$[*].list", text),
+        ("JSON.MERGE", "doc", "$[*].merged", f'{{"in":{text}}}'),
+        ("COPY", "doc", "twin"),
+        ("COPY", "filter", "other"),
+    ]:
+        before = number(node, "memory", "used_memory")
+        assert not isinstance(ask(*words), RespError)
+        assert number(node, "memory", "used_memory") - before > 5 * MIB, words[:3]
+    assert ask("DUMP", "doc") == ask("DUMP", "twin") and ask("DUMP", "filter") == ask("DUMP", "other")
+    assert "at most 64 KiB" in refusal(node, "JSON.MGET", "doc", "$." + "a" * 70_000)
+
+
 def test_what_does_not_fit_is_refused_under_a_memory_limit(world):
     node, cap = capped(world, 128)
     ask = node.raw().command
@@ -255,5 +274,5 @@ def test_a_cutover_waits_until_the_documents_agree(world):
     assert ask("RESTORE", "small", 0, ask("DUMP", "small"), "REPLACE") == b"OK"
     before = contents([old])
     wait_note(machine, "Every machine has the data")
-    machine.group("cutover", "--yes")
+    assert "stay behind" not in machine.group("cutover", "--yes")
     assert contents([machine]) == before

@@ -214,13 +214,14 @@ impl Document {
         if above > 0 && above + value.view().depth() > DEPTH_MAX {
             return Err(Error::TooDeep);
         }
-        // The copies share their memory only until they change or are loaded again.
         let (copies, size) = (target.locations.len() - 1, value.size());
         budget
             .allocate((size.memory + CHANGE_BYTES).saturating_mul(copies + usize::from(merges)))?;
         budget.spend(if merges { size.data.saturating_mul(4 * copies) } else { 0 })?;
         let (before, mut has_written) = (self.0.size().data, false);
-        for location in &target.locations {
+        for (at, location) in target.locations.iter().enumerate() {
+            let copy = (at > 0).then(|| value.unshared());
+            let value = copy.as_ref().unwrap_or(value);
             let written = self.0.update(location, |place| {
                 match target.new_member {
                     Some(name) => {

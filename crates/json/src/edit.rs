@@ -89,26 +89,41 @@ impl Value {
 
     /// Turns a packed array or object into a tree of its packed children.
     pub(crate) fn unpack(&mut self) {
+        if self.packed().is_some()
+            && let Some(tree) = self.rebuilt_as_tree()
+        {
+            *self = tree;
+        }
+    }
+
+    /// A copy that shares no memory. Each stored copy of a value must be one, or the data would grow when it is loaded again.
+    pub fn unshared(&self) -> Value {
+        match self.packed() {
+            Some(bytes) => Value::from_packed(bytes),
+            None => self.rebuilt_as_tree().unwrap_or_else(|| Value::text(&[self.name()])),
+        }
+    }
+
+    /// `None` for a scalar.
+    fn rebuilt_as_tree(&self) -> Option<Value> {
         let (len, size) = (0, Size::EMPTY_TREE);
-        let mut tree = Value(match self.packed().map(packed::kind) {
-            Some(Kind::Array(_)) => {
-                Repr::Array(Arc::new(Array { len, size, elements: Seq::new() }))
-            }
-            Some(Kind::Object(_)) => Repr::Object(Arc::new(Object {
+        let mut tree = Value(match self.view().kind() {
+            Kind::Array(_) => Repr::Array(Arc::new(Array { len, size, elements: Seq::new() })),
+            Kind::Object(_) => Repr::Object(Arc::new(Object {
                 len,
                 size,
                 members: Seq::new(),
                 index: Index::new(),
             })),
-            _ => return,
+            _ => return None,
         });
         for (step, child) in self.view().children() {
             match step {
-                Step::Element(at) => tree.insert(at, child.to_value()),
-                Step::Member(name) => tree.push_member(Value::text(&[name]), child.to_value()),
+                Step::Element(at) => tree.insert(at, child.to_unshared()),
+                Step::Member(name) => tree.push_member(Value::text(&[name]), child.to_unshared()),
             }
         }
-        *self = tree;
+        Some(tree)
     }
 
     /// Inserts an element into an array, at most at its end.

@@ -17,6 +17,8 @@ pub enum Error {
         /// What may stand there.
         expected: &'static str,
     },
+    /// A path is too long, or nests too deeply.
+    LargePath,
     /// The result would nest deeper than [`DEPTH_MAX`].
     TooDeep,
     /// The result would exceed [`SIZE_MAX`].
@@ -47,6 +49,9 @@ impl fmt::Display for Error {
             Error::Path { at, expected } => {
                 write!(f, "Error occurred at position {at} of the path: expected {expected}")
             }
+            Error::LargePath => f.write_str(
+                "a path may have at most 64 KiB, and 16 filters and parentheses within each other",
+            ),
             Error::TooDeep => {
                 write!(f, "recursion limit exceeded: a document nests at most {DEPTH_MAX} levels")
             }

@@ -73,8 +73,10 @@ fn changes_agree_with_a_model_and_never_reach_a_clone() {
             let new = random(prng, depth);
             let (parsed, deletes) = (value(&new.to_string()), prng.chance(20));
             let change = |document: &mut Document, change: &dyn Fn(&mut Value)| {
-                let change =
-                    |value: &mut Value, _: &[Step<'_>], _: &mut Budget<'_>| Ok(Some(change(value)));
+                let change = |value: &mut Value, _: &[Step<'_>], _: &mut Budget<'_>| {
+                    change(value);
+                    Ok(Some(()))
+                };
                 document
                     .change_each(&path(&place), parsed.size(), &mut Budget::unlimited(), change)
                     .unwrap();
@@ -275,10 +277,7 @@ fn a_costly_path_is_refused() {
     let long = format!("[\"{}\"]", "a".repeat(300_000));
     assert_eq!(try_select(&long, "$[?(@=~'(a?){900}b')]"), Err(Error::TooMuchWork));
     assert_eq!(try_select(&long, "$[?(@=~'(a{999}){999}')]"), Err(Error::LargePattern));
-    assert!(matches!(
-        try_select("1", &format!("${}", "[?(@".repeat(999))),
-        Err(Error::Path { .. })
-    ));
+    assert_eq!(try_select("1", &format!("${}", "[?(@".repeat(999))), Err(Error::LargePath));
 }
 
 #[test]
@@ -300,7 +299,8 @@ fn a_change_that_fails_leaves_nothing() {
             if steps == [Step::Element(50)] {
                 Err(Error::Overflow)
             } else {
-                Ok(Some(array.insert(0, true.into())))
+                array.insert(0, true.into());
+                Ok(Some(()))
             }
         },
     );

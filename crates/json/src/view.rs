@@ -79,6 +79,14 @@ impl<'a> View<'a> {
         }
     }
 
+    /// See [`Value::unshared`].
+    pub(crate) fn to_unshared(self) -> Value {
+        match self.0 {
+            Form::Packed(bytes) => Value::from_packed(bytes),
+            Form::Large(value) => value.unshared(),
+        }
+    }
+
     /// A member of an object, or an element of an array.
     #[inline]
     pub fn child(self, step: Step<'_>) -> Option<View<'a>> {

@@ -167,6 +167,13 @@ struct Filter {
 }
 
 impl Bloom {
+    /// A copy that shares no memory, so that it counts against the limits as it will after a restart.
+    pub fn unshared(&self) -> Bloom {
+        let mut copy = self.clone();
+        copy.0.layers.iter_mut().for_each(|layer| layer.bitmap.unshare());
+        copy
+    }
+
     /// An empty filter.
     pub fn new(settings: Settings, may_allocate: MayAllocate<'_>) -> Result<Bloom, Refusal> {
         let Settings { error, capacity, growth, .. } = settings;

@@ -23,10 +23,7 @@ const COMPARISONS: [(&str, Comparison); 7] = [
 #[inline]
 pub(super) fn path(text: &[u8], is_legacy: bool) -> Result<Segments<'_>, Error> {
     if text.len() > BYTES_MAX {
-        return Err(Error::Path {
-            at: BYTES_MAX,
-            expected: "its end, as it may have at most 64 KiB",
-        });
+        return Err(Error::LargePath);
     }
     if !text.is_ascii() && std::str::from_utf8(text).is_err() {
         return Err(Error::Encoding);
@@ -205,7 +202,7 @@ impl<'a> Parser<'a> {
     fn any(&mut self) -> Result<Test<'a>, Error> {
         self.nesting += 1;
         if self.nesting > NESTING_MAX {
-            return Err(self.error("at most 16 filters and parentheses within each other"));
+            return Err(Error::LargePath);
         }
         let test =
             self.joined("||", Test::Any, |parser| parser.joined("&&", Test::All, Self::single))?;

@@ -45,6 +45,14 @@ impl Bitmap {
         })
     }
 
+    pub(super) fn unshare(&mut self) {
+        if let Form::Paged(pages) = &mut self.0 {
+            let mut copy = PagedStr::new();
+            pages.pieces().for_each(|piece| copy.append(piece));
+            *pages = copy;
+        }
+    }
+
     /// Its bytes.
     pub fn as_str(&self) -> StrRef<'_> {
         match &self.0 {

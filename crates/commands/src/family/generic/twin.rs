@@ -53,8 +53,8 @@ pub(super) fn twin(
         ValueRef::Hash(hash) => Value::Hash(Box::new(twin_hash(hash))),
         ValueRef::Zset(zset) => Value::Zset(Box::new(twin_zset(zset))),
         ValueRef::Stream(stream) => Value::Stream(stream.clone()),
-        ValueRef::Json(document) => Value::Json(document.clone()),
-        ValueRef::Bloom(filter) => Value::Bloom(filter.clone()),
+        ValueRef::Json(document) => Value::Json(document.root().unshared().into()),
+        ValueRef::Bloom(filter) => Value::Bloom(filter.unshared()),
     };
     Ok(Entry::new(key, value, entry.stamp()))
 }

@@ -42,6 +42,7 @@ fn insert(
     })?;
     let growth = values.iter().map(Size::of_element).fold(Size::default(), |sum, size| sum + size);
     let depth = 1 + values.iter().map(|value| value.view().depth()).max().unwrap_or(0);
+    let mut is_first = true;
     let changed = change_each(ctx, args, (&path, growth), |array, location, budget| {
         let Kind::Array(len) = array.view().kind() else { return Ok(None) };
         let at =
@@ -51,7 +52,8 @@ fn insert(
             return Err(Error::TooDeep);
         }
         budget.spend(4 * values.len())?;
-        (at..).zip(&values).for_each(|(at, value)| array.insert(at, value.clone()));
+        let copy = if std::mem::take(&mut is_first) { Value::clone } else { Value::unshared };
+        (at..).zip(&values).for_each(|(at, value)| array.insert(at, copy(value)));
         Ok(Some(len + values.len()))
     })?;
     changed.announce(ctx, args, event).answer(ctx.reply, NO_ARRAY, count)

@@ -263,8 +263,11 @@ pub const MGET: Command<DataFn> = Command::new(
 
 /// As in Redis, a key of another type and a malformed path give null.
 fn mget(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let (keys, path) =
-        ((1..args.len() - 1).map(|at| args.at(at)), path_at(args, args.len() - 1).ok());
+    let keys = (1..args.len() - 1).map(|at| args.at(at));
+    let path = match path_at(args, args.len() - 1) {
+        Err(error @ json::Error::LargePath) => return Err(error.into()),
+        parsed => parsed.ok(),
+    };
     keys.clone().for_each(|key| _ = ctx.keys.read(key));
     let all: Vec<Option<Matches<'_>>> = limited(ctx.env, ctx.reply, |budget| {
         let select = |key| match (ctx.keys.view(key).map(|entry| entry.value()), &path) {
