@@ -107,6 +107,11 @@ pub fn is_built_in(name: &str) -> bool {
     ["vectorset", "lua"].contains(&name)
 }
 
+/// Whether Redoubt has the types of the module with this name, so that their keys come along in a move.
+pub fn is_replaced(name: &str) -> bool {
+    ["ReJSON", "json", "bf"].contains(&name)
+}
+
 /// Whether this path of a `loadmodule` line leads to one of them.
 pub fn is_library(path: &[u8]) -> bool {
     any_has(|it| it.files, path.rsplit(|byte| *byte == b'/').next().unwrap_or(path))

@@ -23,7 +23,9 @@ pub fn disabled_commands(link: &mut Link) -> Result<Option<String>, Failure> {
 pub fn modules(link: &mut Link) -> Result<Option<String>, Failure> {
     let listed = link.optional(&["MODULE", "LIST"])?;
     let names = items(&listed).iter().filter_map(|it| Record::from_pairs(it).0.remove("name"));
-    let names = Vec::from_iter(names.filter(|name| !stdx::modules::is_built_in(name)));
+    let comes_along =
+        |name: &str| stdx::modules::is_built_in(name) || stdx::modules::is_replaced(name);
+    let names = Vec::from_iter(names.filter(|name| !comes_along(name)));
     Ok((!names.is_empty()).then(|| format!("The source's modules stay behind: {}. The machines have found no key or command of theirs in use.", printable(&names.join(", ")))))
 }
 
