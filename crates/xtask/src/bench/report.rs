@@ -110,12 +110,25 @@ pub struct Report {
     about: String,
     rows: Vec<Row>,
     markdown: Option<String>,
+    /// What the rows are compared with.
+    other: &'static str,
 }
 
 impl Report {
     /// An empty report.
     pub fn new(name: &str, about: impl Into<String>) -> Report {
-        Report { name: name.to_owned(), about: about.into(), rows: Vec::new(), markdown: None }
+        Report {
+            name: name.to_owned(),
+            about: about.into(),
+            rows: Vec::new(),
+            markdown: None,
+            other: "redis-server",
+        }
+    }
+
+    /// Names what the rows are compared with, if that is not Redis.
+    pub fn compared_with(self, other: &'static str) -> Report {
+        Report { other, ..self }
     }
 
     /// Shows these tables in place of the standard one.
@@ -125,7 +138,7 @@ impl Report {
 
     /// Adds a row and shows it.
     pub fn add(&mut self, row: Row) {
-        println!("  {}", line(&row));
+        println!("  {}", line(&row, self.other));
         self.rows.push(row);
     }
 
@@ -154,7 +167,8 @@ impl Report {
             return tables.clone();
         }
         let mut text = format!("### {}\n\n{}\n\n", self.name, self.about);
-        text.push_str("| what | unit | redis-server | ours | ratio | bound | |\n|---|---|---|---|---|---|---|\n");
+        let _ = writeln!(text, "| what | unit | {} | ours | ratio | bound | |", self.other);
+        text.push_str("|---|---|---|---|---|---|---|\n");
         for row in &self.rows {
             let redis = row.redis.map(figure).unwrap_or_else(|| "-".into());
             let ratio = row.ratio_value().map(figure).unwrap_or_else(|| "-".into());
@@ -211,10 +225,10 @@ impl Report {
     }
 }
 
-fn line(row: &Row) -> String {
+fn line(row: &Row, other: &str) -> String {
     let mut text = format!("{}: {} {}", row.what, figure(row.ours), row.unit);
     if let Some(redis) = row.redis {
-        let _ = write!(text, " (redis {}", figure(redis));
+        let _ = write!(text, " ({other} {}", figure(redis));
         if let Some(ratio) = row.ratio_value() {
             let _ = write!(text, ", ratio {}", figure(ratio));
         }

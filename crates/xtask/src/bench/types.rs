@@ -95,10 +95,12 @@ pub fn run(setting: &Setting) -> Result<Report> {
     let requests = if setting.quick { 50_000 } else { 500_000 };
     let about = format!(
         "{CLIENTS} connections, pipeline {PIPELINE}, `threads 1`; server CPU; medians of {rounds} interleaved rounds. {RECORDS} documents \
-         of 1 KB, and a filter for {ITEMS} items. The other column holds what the row is compared with, on the same server."
+         of 1 KB, and a filter for {ITEMS} items. The baseline is measured on the same server."
     );
-    let (mut report, server) =
-        (Report::new("types", about), Server::start(&setting.ours, &[("threads", "1")])?);
+    let (mut report, server) = (
+        Report::new("types", about).compared_with("baseline"),
+        Server::start(&setting.ours, &[("threads", "1")])?,
+    );
     let mut client = server.client()?;
     let (memory, text) = fill(&mut client)?;
     report.add(
