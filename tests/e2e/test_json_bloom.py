@@ -1,4 +1,4 @@
-"""JSON documents and Bloom filters where they meet the other features, as docs/guide/json-and-bloom.md describes them."""
+"""JSON documents and Bloom filters where they meet the other features."""
 
 import json
 import subprocess
@@ -39,7 +39,9 @@ def refusal(node, *words):
 
 
 @pytest.mark.core
-@pytest.mark.parametrize("lines", [["save 3600 1"], ["appendonly yes"], ["appendonly yes", "aof-use-rdb-preamble no"]], ids=str)
+@pytest.mark.parametrize(
+    "lines", [["save 3600 1"], ["appendonly yes"], ["appendonly yes", "aof-use-rdb-preamble no"]], ids=str,
+)
 def test_they_survive_a_restart_with_other_defaults(world, lines):
     node = world.server(PRODUCT, *lines)
     fill(node.raw().command)
@@ -55,7 +57,8 @@ def test_they_survive_a_restart_with_other_defaults(world, lines):
 
 
 def test_a_snapshot_has_the_old_state_and_the_log_only_the_change(world):
-    master = world.server(PRODUCT, "rdb-key-save-delay 300000", "repl-diskless-sync-delay 0", "repl-ping-replica-period 3600")
+    lines = ["rdb-key-save-delay 300000", "repl-diskless-sync-delay 0", "repl-ping-replica-period 3600"]
+    master = world.server(PRODUCT, *lines)
     ask = master.raw().command
     fill(ask)
     replica = world.server(PRODUCT, f"replicaof {master.ip} {master.port}", "repl-diskless-load swapdb")
@@ -73,7 +76,8 @@ def test_watch_tracking_and_events_see_a_change(world):
     ask("JSON.SET", "doc", "$", '{"n":1}')
     listener.command("PSUBSCRIBE", "__keyevent@0__:*")
     cache.command("CLIENT", "TRACKING", "ON")
-    for key, read, write in [("filter", ("BF.EXISTS", "a"), ("BF.ADD", "a")), ("doc", ("JSON.GET",), ("JSON.NUMINCRBY", "n", 1))]:
+    cases = [("filter", ("BF.EXISTS", "a"), ("BF.ADD", "a")), ("doc", ("JSON.GET",), ("JSON.NUMINCRBY", "n", 1))]
+    for key, read, write in cases:
         cache.command(read[0], key, *read[1:])
         watcher.command("WATCH", key)
         ask(write[0], key, *write[1:])
@@ -89,7 +93,8 @@ def test_permissions_cover_every_key(world):
     ask = node.raw().command
     ask("AUTH", "app", "any")
     assert ask("JSON.MGET", "own:1", "$") == [b"[1]"] and ask("BF.EXISTS", "own:2", "x") == 0
-    for line in ["JSON.MGET own:1 secret $", "JSON.DEBUG MEMORY secret", "JSON.SET own:1 $ 1", "BF.ADD own:2 x", "GET own:1"]:
+    secrets = ["JSON.MGET own:1 secret $", "JSON.DEBUG MEMORY secret"]
+    for line in [*secrets, "JSON.SET own:1 $ 1", "BF.ADD own:2 x", "GET own:1"]:
         assert ask(*line.split()).startswith("NOPERM"), line
 
 
@@ -121,7 +126,7 @@ def test_they_are_counted_evicted_and_found_by_the_tools(world):
     counted = sum(ask("MEMORY", "USAGE", key) for key in ask("KEYS", "*"))
     assert 0.7 < counted / (number(node, "memory", "used_memory") - empty) < 1.3
     assert sorted(ask("SCAN", 0, "COUNT", 1000, "TYPE", "ReJSON-RL")[1]) == [b"large", b"small"]
-    report = subprocess.run([redoubt_binary(), "cli", "-p", str(node.port), "--bigkeys"], capture_output=True, text=True).stdout
+    report = subprocess.check_output([redoubt_binary(), "cli", "-p", str(node.port), "--bigkeys"], text=True)
     assert "Biggest ReJSON-RL found '\"large\"'" in report and "2 MBbloom--s" in report
     assert refusal(node, "BF.RESERVE", "huge", 0.01, 100_000_000).startswith("OOM")
     for n in range(60):
@@ -225,7 +230,8 @@ def test_each_write_counts_once_through_a_failover(world, shape):
 
     def write():
         for n in range(600):
-            replies.append((connection.command("JSON.ARRAPPEND", "doc", ".", n), connection.command("BF.ADD", "seen", n)))
+            length = connection.command("JSON.ARRAPPEND", "doc", ".", n)
+            replies.append((length, connection.command("BF.ADD", "seen", n)))
 
     writer = threading.Thread(target=write)
     writer.start()

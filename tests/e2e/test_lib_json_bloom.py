@@ -33,20 +33,22 @@ def start(world, shape):
     return group.start().machines[0]
 
 
+def is_known(shape, test, why):
+    name = test.partition("[")[0]
+    is_across_slots = re.search(ACROSS_SLOTS, why) or name.endswith(KNOWN_WITH_SHARDS)
+    return name.endswith(tuple(KNOWN)) or (shape == "shards" and is_across_slots)
+
+
 def check(world, shape, python, sources, arguments, at_least, **variables):
     results = world.dir / "results.tsv"
-    variables |= {"PYTHONPATH": f"{LIBS}:{sources}", "E2E_SUITE_RESULTS": str(results)}
+    variables |= {"PYTHONPATH": f"{LIBS}:{sources}", "E2E_SUITE_RESULTS": str(results), "E2E_SUITE_VERSION": "8.8.0"}
     words = [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "suite_plugin", "--tb=short", *arguments]
     done = subprocess.run(words, cwd=sources, env=os.environ | variables, capture_output=True, text=True, timeout=900)
     assert done.returncode in (0, 1), done.stdout[-4000:] + done.stderr[-2000:]
     rows = [line.split("\t") for line in results.read_text().splitlines()]
     counts = {outcome: sum(row[1] == outcome for row in rows) for outcome in ("passed", "skipped", "failed")}
     print(counts)
-    new = [
-        f"{test}: {why}" for test, outcome, why in rows
-        if outcome == "failed" and not test.partition("[")[0].endswith(tuple(KNOWN))
-        and not (shape == "shards" and (re.search(ACROSS_SLOTS, why) or test.partition("[")[0].endswith(KNOWN_WITH_SHARDS)))
-    ]
+    new = [f"{test}: {why}" for test, outcome, why in rows if outcome == "failed" and not is_known(shape, test, why)]
     assert not new, "\n".join(new)
     assert counts["passed"] >= at_least, counts
 
@@ -58,7 +60,8 @@ def test_redis_py(world, shape, protocol):
     url = f"redis://{machine.ip}:{machine.port}/0"
     files = [f"tests/{folder}test_{name}.py" for folder in ("", "test_asyncio/") for name in ("json", "bloom")]
     options = ["--redis-url", url, "--redis-mod-url", url, f"--protocol={protocol}", "-k", "test_json.py or test_bf_"]
-    check(world, shape, sys.executable, os.environ["E2E_REDIS_PY"], [*options, *files], {"three": 154, "shards": 150}[shape], E2E_SUITE_VERSION="8.8.0")
+    at_least = {"three": 154, "shards": 150}[shape]
+    check(world, shape, sys.executable, os.environ["E2E_REDIS_PY"], [*options, *files], at_least)
 
 
 @pytest.mark.parametrize("shape", ["three", "shards"])
@@ -66,4 +69,5 @@ def test_fakeredis(world, shape):
     machine = start(world, shape)
     arguments = ["-m", "real", "-k", "test_json or test_bloomfilter", "test/test_stack"]
     python, sources = os.environ["E2E_FAKEREDIS_PYTHON"], os.environ["E2E_FAKEREDIS"]
-    check(world, shape, python, sources, arguments, {"three": 259, "shards": 229}[shape], E2E_SUITE_VERSION="8.8.0", E2E_SUITE_PORTS=f"6390:{machine.port}")
+    at_least = {"three": 259, "shards": 229}[shape]
+    check(world, shape, python, sources, arguments, at_least, E2E_SUITE_PORTS=f"6390:{machine.port}")

@@ -1,3 +1,5 @@
+//! The layers of a filter, its header, and what it refuses.
+
 use super::*;
 
 fn filled(settings: Settings, count: u32) -> Bloom {

@@ -1,3 +1,5 @@
+//! The Bloom commands: their replies, what they log, and their limits.
+
 use crate::testkit::Kit;
 use keyspace::Objector;
 use structures::bloom::Settings;

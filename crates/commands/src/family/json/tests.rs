@@ -1,3 +1,5 @@
+//! The JSON commands: their replies, what they log, and their limits.
+
 use crate::testkit::Kit;
 
 fn with_order(mut kit: Kit) -> Kit {
