@@ -1,5 +1,5 @@
 # Three images. The default (last stage) has only the binary. `--target with-shell` adds a shell and core utilities.
-# `--target drop-in` also starts as root, takes over the data directory and drops privileges. See docs/sentinel-cluster/containers.md.
+# `--target drop-in` also starts as root, takes over the data directory and drops privileges. See docs/guide/containers.md.
 
 ARG RUST_IMAGE=rust:1.95-bookworm
 ARG SHELL_IMAGE=debian:bookworm-slim
