@@ -206,7 +206,18 @@ impl Chain {
 
     /// The last one. In a cluster it must also be known which slots it had.
     pub fn end(&self) -> i64 {
-        self.claims.last().map_or(self.until, |claim| claim.until.min(self.until))
+        if self.claims.last().is_none_or(|claim| claim.until >= self.until) {
+            return self.until;
+        }
+        // The claims can show a setback of the clock before the log has reached it. They still follow the log then.
+        let earlier = self.setbacks.len().min(self.claim_passes().count() - 1);
+        let ends = self.claim_passes().skip(earlier).filter_map(|pass| pass.last());
+        ends.map(|claim| claim.until).max().map_or(self.until, |end| end.min(self.until))
+    }
+
+    /// The claims, split at each setback of the clock.
+    fn claim_passes(&self) -> impl DoubleEndedIterator<Item = &[Claim]> + Clone {
+        self.claims.chunk_by(|earlier, later| earlier.until < later.from)
     }
 
     pub fn first_segment(&self) -> u64 {
@@ -353,8 +364,8 @@ impl Chain {
 
     /// What the master said last before `time` and first after it.
     pub fn claims_around(&self, time: i64) -> Option<[&Claim; 2]> {
-        let passes = || self.claims.chunk_by(|earlier, later| earlier.until < later.from);
-        let mut reaching = passes().filter(|it| it.last().is_some_and(|it| it.until >= time));
+        let mut reaching =
+            self.claim_passes().filter(|it| it.last().is_some_and(|it| it.until >= time));
         let has_begun = |claims: &&[Claim]| claims[0].from <= time;
         let claims = match self.skips(time, &(0..=u64::MAX)) {
             true => reaching.clone().find(has_begun),

@@ -439,6 +439,24 @@ fn the_newest_point_follows_the_correction_of_every_shards_clock() {
 }
 
 #[test]
+fn a_correction_that_the_log_has_not_reached_hides_none_of_its_writes() {
+    let lagging = |serial, owned| {
+        let mut chain = shard(serial, &[(100, owned, None), (HOUR + 900, owned, None)]);
+        chain.until = HOUR;
+        chain.note_slots(5000, &chain.claims[0].slots.clone());
+        chain
+    };
+    let mut index = index(vec![lagging(0, (0, 49)), lagging(1, (50, 99))]);
+    assert_eq!(newest(&index), [(0, HOUR), (1, HOUR)].into());
+    for chain in &mut index.chains {
+        chain.position.offset = 50;
+        chain.reach(5000);
+        chain.reach(9000);
+    }
+    assert_eq!(newest(&index), [(0, 5000), (1, 5000)].into(), "now the claims lag");
+}
+
+#[test]
 fn times_that_a_clock_has_skipped_are_inexact() {
     let mut chain = chain(0, 100, 1000);
     chain.note_leap(1500, HOUR);
