@@ -97,15 +97,11 @@ impl Index {
             !self.source.is_cluster
                 || claims.any(|it| it.from < gap.from && !it.slots.owned.is_empty())
         };
-        // The chain of a master without slots can be the evidence for a moment, and may trail the others by a commit.
+        // Shards are sampled at different times. A recent moment that only lacks a chain which is still followed is no gap yet.
         let awaits_evidence = |gap: &Gap| {
-            let is_empty =
-                |chain: &Chain| chain.claims.last().is_some_and(|it| it.slots.owned.is_empty());
-            newest <= Some(gap.from.saturating_add(super::timeline::TOGETHER_MS))
-                && self
-                    .chains
-                    .iter()
-                    .any(|it| it.idle_ms == 0 && it.end() == gap.from - 1 && is_empty(it))
+            self.source.is_cluster
+                && newest <= Some(gap.from.saturating_add(super::timeline::TOGETHER_MS))
+                && self.chains.iter().any(|it| it.idle_ms == 0 && it.end() == gap.from - 1)
         };
         let between = between.filter(|gap| {
             gap.from <= gap.to && Some(gap.to) < newest && has_begun(gap) && !awaits_evidence(gap)

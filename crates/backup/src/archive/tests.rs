@@ -416,6 +416,17 @@ fn a_moment_is_no_gap_while_the_chain_of_an_empty_master_may_still_reach_it() {
 }
 
 #[test]
+fn a_moment_is_no_gap_while_the_chain_of_the_giver_may_still_reach_it() {
+    let gaps = |idle_ms| {
+        let taker = one_of_three(0, &[(100, Some((0, 49))), (600, Some((0, 99)))]);
+        let giver = one_of_three(1, &[(100, Some((50, 99))), (550, Some((50, 99)))]);
+        let empty = one_of_three(2, &[(100, None), (580, None)]);
+        index(vec![taker, Chain { idle_ms, ..giver }, empty]).gaps()
+    };
+    assert_eq!([gaps(0), gaps(1)], [vec![], vec![Gap { from: 551, to: 599 }]]);
+}
+
+#[test]
 fn a_shard_that_gave_slots_to_an_unfollowed_one_is_not_its_successor() {
     let taker = shard(0, &[(100, (90, 99), None), (200, (50, 99), None), (3000, (50, 99), None)]);
     let giver = shard(1, &[(100, (0, 89), None), (200, (0, 49), None), (5000, (0, 49), None)]);
