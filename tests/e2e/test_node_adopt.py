@@ -23,7 +23,8 @@ loadmodule /opt/redis-stack/lib/redisgears.so v8-plugin-path /opt/redis-stack/li
 loadmodule /usr/lib/valkey/libvalkey_bloom.so
 search-timeout 500
 search.reader-threads 2
-bf-error-rate 0.01
+cf-bucket-size 2
+bf-error-rate 0.02
 user app on >word ~* +@all -@search +@json -@bloom -ft.dropindex -tfunction|load
 """
 
@@ -180,6 +181,7 @@ def test_a_stock_configuration_starts_and_what_modules_stored_is_named(world, da
     wait_whole([machine.start()])
     assert machine.at(machine.port, "GET", "k", login=["app", "word"]) == "value"
     assert "7 line(s) that load or tune modules are ignored" in machine.log()
+    assert machine.at(machine.port, "CONFIG", "GET", "bf-error-rate") == ["bf-error-rate", "0.02"]
     assert "another group" not in machine.group("status")
     notes = [it for it in findings(machine.status()) if it["code"] == "left-behind"]
     assert [(it["level"], named in it["text"]) for it in notes] == [("note", True)] * bool(named)
