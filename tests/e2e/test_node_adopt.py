@@ -204,6 +204,20 @@ def test_shards_take_the_newest_file_of_a_directory_and_name_what_is_left(world)
 
 
 @FULL
+def test_a_refused_login_of_its_own_is_no_call_of_another_group(world):
+    """`redoubt group --dir` can be early enough for that."""
+    machine = Machine(world, "--expect", 1, "--adopt")
+    own = wait_whole([machine.start()])["machines"][0]["id"]
+
+    def try_login(machine_id):
+        assert "WRONGPASS" in machine.at(machine.sentinel_port, "PING", login=[f"__member-{machine_id}", "wrong"])
+        return machine.group("status")
+
+    assert not any("another group" in try_login(own) for _ in range(10))
+    wait_until(lambda: "another group" in try_login("0" * 16), "the call is noticed")
+
+
+@FULL
 def test_users_with_the_categories_of_modules_come_along(world):
     old = source(world, STACK.splitlines()[-1], kind=PRODUCT)
     [machine] = follow(world, address(old), count=1)

@@ -211,7 +211,9 @@ impl Driver {
         let standing =
             self.adapter.observe(local.now, &roles, self.controller.formation(), &mut health);
         self.moving.follower.iter().for_each(|it| it.describe(&mut health));
-        let refused_at = roles.sentinel().and_then(|it| it.node().access().member_refused_at());
+        let own = group::wire::login_name(self.saved().id);
+        let refused_at =
+            roles.sentinel().and_then(|it| it.node().access().member_refused_at(own.as_bytes()));
         if std::mem::replace(&mut self.member_refused_at, refused_at) != refused_at {
             self.controller.handle_input(local.now, Input::MemberRefused);
         }

@@ -40,11 +40,13 @@ impl Access {
         self.is_machine.load(Relaxed)
     }
 
-    /// When a login with a member's name was last refused, in Unix milliseconds.
-    pub fn member_refused_at(&self) -> Option<i64> {
+    /// When a login with another member's name was last refused, in Unix milliseconds. A tool may try this machine's `own` login
+    /// before the port knows it.
+    pub fn member_refused_at(&self, own: &[u8]) -> Option<i64> {
         let log = lock(&self.log);
         let incidents = log.entries().map(|entry| &entry.incident);
-        incidents.filter(|it| it.username.starts_with(PREFIX)).map(|it| it.at).max()
+        let others = incidents.filter(|it| it.username.starts_with(PREFIX) && *it.username != *own);
+        others.map(|it| it.at).max()
     }
 
     /// Whether no client may read this directive.
