@@ -60,6 +60,8 @@ def test_redis_py(world, shape, protocol):
     url = f"redis://{machine.ip}:{machine.port}/0"
     files = [f"tests/{folder}test_{name}.py" for folder in ("", "test_asyncio/") for name in ("json", "bloom")]
     options = ["--redis-url", url, "--redis-mod-url", url, f"--protocol={protocol}", "-k", "test_json.py or test_bf_"]
+    # One test makes thousands of round trips, which exceed the suite's 30 s on a busy host.
+    options.append("--timeout=600")
     at_least = {"three": 154, "shards": 150}[shape]
     check(world, shape, sys.executable, os.environ["E2E_REDIS_PY"], [*options, *files], at_least)
 
