@@ -138,6 +138,12 @@ impl World {
                 && later.any(|it| it.text.starts_with("Background AOF rewrite finished"))
                 && later.any(|it| it.text.starts_with("The AOF ends at"))
         };
+        // An AOF whose last write a crash has cut short gives no position in the log.
+        let has_torn_aof = |host: HostId| {
+            let mut own = lines().filter(|it| it.host == Some(host));
+            own.any(|it| it.text.ends_with("because aof-load-truncated is enabled"))
+        };
+        let has_kept_log = |host| !has_synced(host) && !has_cut_log(host) && !has_torn_aof(host);
         let at = |time| seen.members.partition_point(|it| it.0 <= time).saturating_sub(1);
         let (before, after) = (&seen.members[at(from)].1, &seen.members[at(to + 500)].1);
         let last = &seen.members[at(to + RELEASE_MS)].1;
@@ -146,14 +152,15 @@ impl World {
         };
         let has_holder = |shard: &Option<ShardId>| {
             let stays = |host: &HostId| before[host] == *shard && after.get(host) == Some(shard);
-            lasts(shard)
-                && before
-                    .keys()
-                    .any(|host| stays(host) && !has_synced(*host) && !has_cut_log(*host))
+            lasts(shard) && before.keys().any(|host| stays(host) && has_kept_log(*host))
         };
         let mut shards = seen.members[at(from)..=at(to + 500)].iter().flat_map(|it| it.1.values());
         let lost = shards.find(|shard| !has_holder(shard))?;
-        Some(if lasts(lost) { "full syncs or rewrites" } else { "a shard began or ended" })
+        Some(if lasts(lost) {
+            "full syncs, rewrites or torn AOFs"
+        } else {
+            "a shard began or ended"
+        })
     }
 
     /// Repairs the store, and waits until the archive has reached the present.

@@ -63,7 +63,7 @@ mod tests {
             .and_then(|()| scene.audit());
         result.unwrap_or_else(|why| scene.world.violation(why));
         scene.world.assert_clean();
-        scene.world.report.get("gaps in the archive: full syncs or rewrites")
+        scene.world.report.get("gaps in the archive: full syncs, rewrites or torn AOFs")
     }
 
     #[test]
