@@ -61,7 +61,9 @@ def test_a_snapshot_has_the_old_state_and_the_log_only_the_change(world):
     master = world.server(PRODUCT, *lines)
     ask = master.raw().command
     fill(ask)
-    replica = world.server(PRODUCT, f"replicaof {master.ip} {master.port}", "repl-diskless-load swapdb")
+    # A replica that loads as it starts would not count as started until the snapshot is over.
+    replica = world.server(PRODUCT, "repl-diskless-load swapdb")
+    replica.cmd("REPLICAOF", master.ip, master.port)
     wait_until(lambda: "current_cow_spilled" in master.info("persistence"), "the snapshot has begun")
     offset = master.offset()
     assert ask("JSON.ARRAPPEND", "large", "$.all", 1) == [20_001] and ask("BF.ADD", "wide", "new") == 1
@@ -282,3 +284,35 @@ def test_a_cutover_waits_until_the_documents_agree(world):
     wait_note(machine, "Every machine has the data")
     assert "stay behind" not in machine.group("cutover", "--yes")
     assert contents([machine]) == before
+
+
+def test_a_cutover_compares_the_bits_of_a_large_filter_while_it_changes(world):
+    old = source(world, kind=PRODUCT)
+    ask, is_over, added = old.raw().command, threading.Event(), []
+    (machine,) = follow(world, address(old), count=1)
+    wait_note(machine, "Every machine has the data")
+
+    def write(ask):
+        while not is_over.wait(0.001):
+            added.append(f"item {len(added)}")
+            ask("BF.ADD", "large", added[-1])
+
+    # The machine cannot compare while the source refuses, so it first sees the filter with its wrong bits, in the second chunk.
+    assert ask("ACL", "SETUSER", "default", "-bf.scandump") == b"OK"
+    assert ask("BF.RESERVE", "large", 0.001, 10_000_000) == b"OK"
+    wait_until(lambda: machine.at(machine.data_port, "EXISTS", "large"), "the filter has arrived")
+    wrong = ["BF.LOADCHUNK", "large", 16 * MIB + 101, b"\xff" * 100]
+    for words in [["CONFIG", "SET", "replica-read-only", "no"], wrong, ["CONFIG", "SET", "replica-read-only", "yes"]]:
+        assert machine.at(machine.data_port, *words) == "OK"
+    writer = threading.Thread(target=write, args=(old.raw().command,))
+    writer.start()
+    try:
+        assert ask("ACL", "SETUSER", "default", "+@all") == b"OK"
+        wait_note(machine, "copy of 'large' in database 0 differs")
+        assert ask("BF.LOADCHUNK", *wrong[1:]) == b"OK"
+        wait_note(machine, "Every machine has the data")
+    finally:
+        is_over.set()
+        writer.join()
+    machine.group("cutover", "--yes")
+    assert set(machine.at(machine.data_port, "BF.MEXISTS", "large", *added)) == {1}

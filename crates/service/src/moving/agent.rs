@@ -18,8 +18,10 @@ use topology::Info;
 /// Every machine gives its copy of the source's users this stamp, so that none outranks another.
 const STAMP: [u64; 3] = [0, 0, 1];
 
-/// How long JSON documents and Bloom filters are compared at each look, and at each step of a cutover, which clients wait for.
+/// How long JSON documents and Bloom filters are compared at each look.
 const COMPARING: Duration = Duration::from_millis(250);
+/// The longest that clients wait for the keys that can only be compared while the source is paused.
+const FINISHING: Duration = Duration::from_secs(2);
 
 pub enum Job {
     /// Ask for a report, and perhaps copy the users and settings.
@@ -103,10 +105,11 @@ impl Agent {
         let local = Local { keyspace: node.keyspace(), has_reached: &has_reached };
         let result = self.connection.with_link(|link| match source {
             Some(info) => comparison.advance(link, &local, info, COMPARING),
-            None => comparison.finish(link, &local, COMPARING),
+            None => comparison.finish(link, &local, FINISHING),
         });
         result.map_err(|failure| self.connection.explain(&failure))?;
-        self.comparison.obstacle().map_or(Ok(()), Err)
+        let unchecked = self.comparison.unchecked().filter(|_| source.is_none());
+        self.comparison.obstacle().or(unchecked).map_or(Ok(()), Err)
     }
 
     fn copy_users(&mut self) -> Result<Carried, String> {

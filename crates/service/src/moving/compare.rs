@@ -5,7 +5,10 @@
 //! they last agreed. A difference counts only if WATCH shows that the source's key stood still while this machine caught up. Keys that never
 //! stand still are compared while the source is paused.
 
+mod bitmaps;
+
 use super::source::position_of as source_position;
+use bitmaps::Bitmaps;
 use commands::checksum::module_contents;
 use keyspace::{Keyspace, StripeMask};
 use os::time::{Duration, Instant};
@@ -19,7 +22,7 @@ use topology::{Failure, Info, Link, items, text};
 /// The keys that one request to the source names, and about the most bytes that it fetches.
 const BATCH_KEYS: usize = 256;
 const BATCH_BYTES: usize = 4 << 20;
-/// Of a larger filter only the header is compared, because DUMP would stall the source. Equal sizes and counts leave little doubt.
+/// DUMP of a larger filter would stall the source. A pass compares its header, and [`Bitmaps`] the rest.
 const DUMP_MAX: usize = 8 << 20;
 /// The buckets that are walked under one lock.
 const STEP_BUCKETS: usize = 64;
@@ -54,6 +57,7 @@ pub struct Comparison {
     different: BTreeSet<Name>,
     /// Keys that have changed during each comparison so far.
     changing: BTreeSet<Name>,
+    bitmaps: Bitmaps,
     /// The source is no Redis 8, and this key is a document.
     foreign: Option<Name>,
 }
@@ -111,6 +115,15 @@ impl Local<'_> {
             .cloned()
     }
 
+    /// Waits until this machine has what the source had at its reply to INFO; false if that takes too long.
+    fn catch_up(&self, info: &Value) -> bool {
+        let (position, begun) = (source_position(&Info::parse(&text(info))), Instant::now());
+        while !(self.has_reached)(&position) && begun.elapsed() < CATCH_UP {
+            os::thread::sleep(Duration::from_millis(1));
+        }
+        (self.has_reached)(&position)
+    }
+
     /// Adds the keys of the next buckets. `None` at the end of the pass.
     fn walk(&self, at: Cursor, out: &mut Vec<Name>) -> Option<Cursor> {
         let mut held = self.keyspace.hold(StripeMask::of(at.stripe));
@@ -145,6 +158,12 @@ fn ask(link: &mut Link, commands: &[Vec<&[u8]>]) -> Result<Vec<Value>, Failure> 
     commands.iter().map(|_| Ok(link.client.receive()?)).collect()
 }
 
+/// A command that the source refuses says nothing about a key.
+fn check_rights(replies: &[Value]) -> Result<(), Failure> {
+    let denied = replies.iter().find(|it| it.is_error("NOPERM") || it.is_error("ERR unknown"));
+    denied.map_or(Ok(()), |reply| Failure::check(reply.clone()).map(drop))
+}
+
 fn fetch(entry: &Entry) -> Vec<&[u8]> {
     if is_compared_by_header(entry) {
         vec![b"BF.SCANDUMP", entry.key(), b"0"]
@@ -164,16 +183,8 @@ fn judge(link: &mut Link, local: &Local<'_>, name: &Name) -> Result<Verdict, Fai
         vec![b"INFO", b"replication"],
     ];
     let replies = ask(link, &commands)?;
-    if let Some(denied) =
-        replies.iter().find(|reply| reply.is_error("NOPERM") || reply.is_error("ERR unknown"))
-    {
-        Failure::check(denied.clone())?;
-    }
-    let (position, begun) = (source_position(&Info::parse(&text(&replies[3]))), Instant::now());
-    while !(local.has_reached)(&position) && begun.elapsed() < CATCH_UP {
-        os::thread::sleep(Duration::from_millis(1));
-    }
-    let has_caught_up = (local.has_reached)(&position);
+    check_rights(&replies)?;
+    let has_caught_up = local.catch_up(&replies[3]);
     let is_same = local.entry(name).is_none_or(|ours| agrees(&ours, &replies[2]));
     let has_stood_still = ask(link, &[vec![b"MULTI"], vec![b"EXEC"]])?[1].as_array().is_some();
     Ok(match is_same {
@@ -193,13 +204,13 @@ impl Comparison {
                 show(name)
             ));
         }
-        if let Some(name) = self.different.first() {
+        if let Some(name) = self.different.first().or(self.bitmaps.different()) {
             return Some(format!(
                 "A machine's copy of {} differs from the source's. Write that key again with DUMP and RESTORE … REPLACE on the source.",
                 show(name)
             ));
         }
-        (!self.is_complete).then(|| {
+        (!self.is_complete || !self.bitmaps.is_complete()).then(|| {
             "A machine is comparing its JSON documents and Bloom filters with the source's.".into()
         })
     }
@@ -207,6 +218,7 @@ impl Comparison {
     /// The data is being replaced, so the next pass has to be a whole one.
     pub fn restart(&mut self) {
         (self.cursor, self.is_complete) = (Cursor::default(), false);
+        self.bitmaps = Bitmaps::default();
     }
 
     /// Goes on for about `time`, or to the end of the pass.
@@ -240,12 +252,12 @@ impl Comparison {
                 self.is_complete = true;
             }
             if is_over {
-                return Ok(());
+                return self.bitmaps.advance(link, local, until);
             }
         }
     }
 
-    /// Compares the keys that were changing, now that the source is paused. What is left after `time` stays unchecked.
+    /// Compares the keys that were changing, now that the source is paused. What is left after `time` is [`Self::unchecked`].
     pub fn finish(
         &mut self,
         link: &mut Link,
@@ -253,16 +265,27 @@ impl Comparison {
         time: Duration,
     ) -> Result<(), Failure> {
         let until = Instant::now() + time;
-        for name in self.changing.clone().into_iter().take_while(|_| Instant::now() < until) {
+        while let Some(name) = self.changing.first().cloned().filter(|_| Instant::now() < until) {
             self.settle(link, local, name)?;
         }
         Ok(())
     }
 
+    /// Why the cutover must not go on after [`Self::finish`].
+    pub fn unchecked(&self) -> Option<String> {
+        self.changing.first().map(|name| {
+            format!(
+                "Keys such as {} change too often to be compared with the source's, and its pause was too short for all of them. \
+                 Stop their writers, and try again.",
+                show(name)
+            )
+        })
+    }
+
     fn settle(&mut self, link: &mut Link, local: &Local<'_>, name: Name) -> Result<(), Failure> {
         match judge(link, local, &name)? {
             Verdict::Same => _ = (self.different.remove(&name), self.changing.remove(&name)),
-            Verdict::Different => _ = self.different.insert(name),
+            Verdict::Different => _ = (self.changing.remove(&name), self.different.insert(name)),
             Verdict::Changing => _ = self.changing.insert(name),
         }
         Ok(())
@@ -284,6 +307,9 @@ impl Comparison {
             {
                 self.foreign = Some(name);
                 continue;
+            }
+            if is_compared_by_header(&entry) {
+                self.bitmaps.add(&name);
             }
             let print = fingerprint(name.0, &entry);
             if self.agreed[0].contains(&print) {
