@@ -5,7 +5,6 @@ import zlib
 import pytest
 from xdist.scheduler import LoadScopeScheduling
 
-import core_list
 import harness
 import machine
 
@@ -31,7 +30,6 @@ def pytest_xdist_make_scheduler(config, log):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
-    core_list.mark(config, items)
     # When the tests themselves are proven against real Redis, what only the product has is left out, visibly as deselected.
     if harness.PRODUCT == "redis":
         left_out = [item for item in items if item.get_closest_marker("redoubt_only")]

@@ -30,7 +30,6 @@ def restart_all(machines, *args):
     return own(machines[0], "DBSIZE")
 
 
-@pytest.mark.core
 def test_appendonly_may_change_at_each_restart(world):
     machines = found(world, "--appendonly", "no")
     for turn, value in enumerate(["no", "yes", "no", "yes"], 1):

@@ -105,7 +105,7 @@ def test_every_file_with_every_damage(world, role, damage):
 @pytest.mark.parametrize(
     "role, damage, name",
     [
-        pytest.param("master", "roll_back", BASE, marks=pytest.mark.core),
+        ("master", "roll_back", BASE),
         ("replica", "corrupt", VOTES),
     ],
 )

@@ -35,7 +35,6 @@ def drill(directory, code, *words, **options):
     return out, err
 
 
-@pytest.mark.core
 def test_machines_lose_nothing_in_a_partition(world):
     out, _ = drill(world.dir, 0, "--node", "--only", "partition", "--faults", 1)
     assert "sync replication, 3 machines of `redoubt node`" in out and re.search(r"^PASSED: 0 of [1-9]", out, re.M)

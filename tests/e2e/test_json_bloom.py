@@ -38,7 +38,6 @@ def refusal(node, *words):
     return reply
 
 
-@pytest.mark.core
 @pytest.mark.parametrize(
     "lines", [["save 3600 1"], ["appendonly yes"], ["appendonly yes", "aof-use-rdb-preamble no"]], ids=str,
 )

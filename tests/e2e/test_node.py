@@ -34,6 +34,7 @@ def wait_logins(machines, expected, *login):
         wait_until(lambda machine=machine: machine.logins(*login) == expected, f"{machine.name} says {expected}")
 
 
+@pytest.mark.core
 def test_a_group_keeps_its_data_users_and_settings_through_a_crash_and_a_lost_disk(world):
     machines = found(world, "--open-sentinel")
     assert [machine.cmd("INCR", "n") for machine in machines] == [1, 2, 3]

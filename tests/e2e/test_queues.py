@@ -73,7 +73,6 @@ def celery_worker(world, url):
     return Worker(world, [*words, "--without-mingle", "--without-gossip"], E2E_REDIS_URL=url)
 
 
-@pytest.mark.core
 def test_a_queue_is_named_only_to_who_may_read_it(world):
     users = ["user watcher on >w +info", "user shop on >s +info +llen %R~queue:shop"]
     users.append("user all on >a +info +llen +xlen %R~*")

@@ -38,7 +38,6 @@ def contents(client):
     return dict(zip(names, client.mget(names), strict=True))
 
 
-@pytest.mark.core
 def test_one_shard_has_whole_and_spread_databases_and_outlives_its_master(world):
     shards = Shards(world, 1, "--spread", 2).start()
     master, replica, _ = shards.members(1)

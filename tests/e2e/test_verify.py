@@ -47,7 +47,6 @@ def wait_repaired(machines, hit):
     assert_equal(hit)
 
 
-@pytest.mark.core
 def test_a_replica_with_one_changed_value_syncs_again(world):
     machines, master, hit = with_one_changed_value(world)
     assert re.findall(r":(\d+) .* 201 keys +DIFFERS", master.group("verify", code=1)) == [str(hit.port)]

@@ -124,6 +124,7 @@ pub fn node(args: &[Vec<u8>], sentinel: bool, environment: Option<&Environment>)
 pub fn begin_serving() {
     // Without that thread, each writes its own lines.
     runtime::log::write_in_background().unwrap_or_else(|why| runtime::log::warning(&why));
+    server::SLOW_BUILD.into_iter().for_each(runtime::log::warning);
     std::panic::set_hook(Box::new(|info| {
         if server::crash::on_panic(info) {
             std::process::exit(1);

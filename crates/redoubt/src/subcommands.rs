@@ -129,6 +129,10 @@ pub fn all() -> impl Iterator<Item = &'static Subcommand> {
 /// Runs a subcommand with the arguments that follow its name.
 pub fn run(name: &str, args: Vec<OsString>) -> ExitCode {
     let wants_help = args.first().is_some_and(|first| first == "--help" || first == "-h");
+    // The servers that it starts say so only in their log files.
+    if let Some(warning) = server::SLOW_BUILD.filter(|_| name == "up" && !wants_help) {
+        eprintln!("{warning}");
+    }
     match all().find(|subcommand| subcommand.name == name) {
         Some(Subcommand { usage: Some(usage), .. }) if wants_help => print(usage().as_bytes()),
         Some(Subcommand { main: Some(main), .. }) => main(args),

@@ -56,3 +56,11 @@ impl Refusal {
         1
     }
 }
+
+/// What a server says as it starts, if it was compiled without optimisation.
+pub const SLOW_BUILD: Option<&str> = match cfg!(unoptimised) {
+    true => Some(
+        "This build is not optimized, and is many times slower than a release. To measure speed or to serve, use `cargo build --release` or a package.",
+    ),
+    false => None,
+};

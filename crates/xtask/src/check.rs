@@ -17,6 +17,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 
+use crate::builds::Build;
 use crate::parts::{self, Part, Tier};
 use crate::run::Counts;
 use crate::{e2e, python, redis, release, summary};
@@ -24,7 +25,7 @@ use crate::{e2e, python, redis, release, summary};
 /// What the command line says.
 #[derive(clap::Args, Default)]
 pub struct Options {
-    /// Run the unit tests, the simulator and the end-to-end core. This is the default.
+    /// Run the unit tests and a real failover, backup and restore, without optimisation. This is the default.
     #[arg(long, group = "tier")]
     core: bool,
     /// Run the lints and the rest of the quick tier. Like the next two, it installs missing Debian packages if it may.
@@ -143,7 +144,7 @@ pub fn test(options: &Options) -> Result<ExitCode> {
         },
         move || {
             let needs_product = any(&[E2e, Diff, Storm, Upgrade, Packages, Containers, Lives]);
-            if needs_product && !steps.prepare("build", parts::build_product) {
+            if needs_product && !steps.prepare("build", || parts::build_product(tier)) {
                 return;
             }
             let _ = built.send(());
@@ -155,10 +156,13 @@ pub fn test(options: &Options) -> Result<ExitCode> {
             let _ = await_tools.recv();
             run(&[Python, Javascript, Workflows, Site]);
             if any(&[Unit]) {
-                steps.prepare("build of the unit tests", parts::build_unit_tests);
+                steps.prepare("build of the unit tests", || parts::build_unit_tests(tier));
             }
             if any(&[Sim]) {
-                steps.prepare("build of the simulator", parts::build_simulator);
+                steps.prepare("build of the simulator", || Build::Checked.program("sim"));
+            }
+            if any(&[Diff, Storm]) {
+                steps.prepare("build of the drivers", || Build::Checked.program("drivers"));
             }
             if any(&[Upgrade]) {
                 steps.prepare("build of the releases", release::binaries);

@@ -16,10 +16,14 @@ pub struct Tool {
     version: &'static str,
 }
 
+/// Checks the workflows.
 pub const ACTIONLINT: Tool =
     Tool { program: "actionlint", package: "actionlint", version: "1.7.12" };
+/// Packages and renders the chart.
 pub const HELM: Tool = Tool { program: "helm", package: "kubernetes-helm", version: "4.2.0" };
+/// The etcd that the benchmark of pauses runs.
 pub const ETCD_VERSION: &str = "3.4.16";
+/// Builds the site.
 pub const MDBOOK: Tool = Tool { program: "mdbook", package: "mdbook", version: "0.5.2" };
 
 impl Tool {

@@ -50,7 +50,7 @@ impl Options {
 pub fn run(options: &Options) -> Result<(Counts, bool)> {
     install_tools()?;
     if options.against == "redoubt" {
-        parts::build_product()?;
+        parts::build_product(Tier::Full)?;
     }
     let mut command = pytest_with_peers(Tier::Full)?;
     match options.filter.as_deref() {

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 
-use crate::server::Program;
 use crate::{conda, e2e, paths};
 
 /// What tests call it, its package and program, its version.
@@ -32,12 +31,10 @@ pub fn install() -> Result<PathBuf> {
     Ok(home)
 }
 
-/// One of them by its name; anything else is taken for a command line.
-pub fn program(line: &str) -> Result<Program> {
-    match SERVERS.iter().find(|(name, ..)| *name == line) {
-        Some((name, program, _)) => {
-            Ok(Program::at(name, &install()?.join(name).join("bin").join(program)))
-        }
-        None => Program::parse(line),
-    }
+/// The program of the server with this name, which is installed first. `None` for any other name.
+pub fn program(name: &str) -> Result<Option<PathBuf>> {
+    let Some((_, program, _)) = SERVERS.iter().find(|(known, ..)| *known == name) else {
+        return Ok(None);
+    };
+    Ok(Some(install()?.join(name).join("bin").join(program)))
 }

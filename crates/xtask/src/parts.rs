@@ -1,17 +1,18 @@
 //! The parts of `cargo xtask test`, and what each of them runs in each tier.
 //!
 //! A test is in the quick tier unless it is marked: `@pytest.mark.full` in Python, `#[ignore = "full tier"]` in Rust.
-//! The quick tier is the core and the rest; `tests/e2e/core.txt` and `@pytest.mark.core` divide its end-to-end tests.
+//! The quick tier is the core and the rest; [`Build`] divides its unit tests, and `@pytest.mark.core` its end-to-end tests.
 
 use std::process::Command;
 
 use anyhow::{Result, bail};
 use clap::ValueEnum;
 
+use crate::builds::{self, Build};
 use crate::run::{self, Counts, cargo};
 use crate::{
-    diff, dist, docker, e2e, javascript, newer, paths, publish, python, recipe, redis, release,
-    site, storm, summary, test_build, tidy,
+    dist, docker, e2e, javascript, newer, paths, publish, python, recipe, redis, release, site,
+    summary, tidy,
 };
 
 /// Newer servers for the differential test, and a filter on its grammar.
@@ -24,7 +25,7 @@ const ADDITION_YARDSTICKS: [&str; 2] = ["redis-8.8", "valkey-9.1"];
 /// How much runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Tier {
-    /// What anybody can run: it needs no root, and changes nothing on the system.
+    /// What anybody can run, on the unoptimised build: it needs no root, and changes nothing on the system.
     Core,
     /// What `Quick` adds to `Core`.
     Rest,
@@ -40,6 +41,15 @@ impl Tier {
     /// Whether it has the tests that are marked for the full tier.
     pub fn is_long(self) -> bool {
         matches!(self, Tier::Extra | Tier::Full)
+    }
+
+    /// The builds whose unit tests it runs.
+    fn builds(self) -> &'static [Build] {
+        match self {
+            Tier::Core => &[Build::Dev],
+            Tier::Rest => &[Build::Checked],
+            Tier::Quick | Tier::Extra | Tier::Full => &[Build::Dev, Build::Checked],
+        }
     }
 }
 
@@ -95,9 +105,8 @@ impl Part {
             Format | Tidy | Python | Javascript | Workflows | Site | Clippy => {
                 !matches!(tier, Tier::Core | Tier::Extra)
             }
-            Unit | Sim => tier != Tier::Rest,
-            E2e => true,
-            Diff => tier != Tier::Core,
+            Unit | E2e => true,
+            Sim | Diff => tier != Tier::Core,
             Storm | Upgrade | Packages | Containers | Lives | Profiled => tier.is_long(),
         }
     }
@@ -129,15 +138,18 @@ impl Part {
             Workflows => count([publish::lint_workflows()]),
             Site => count([site::build()]),
             Clippy => {
-                let flags = ["--quiet", "--all-targets", "--", "-D", "warnings"];
-                count([run::must(workspace(&["clippy"]).args(flags))])
+                let words = "clippy --workspace --locked --quiet --all-targets -- -D warnings";
+                count([run::must(cargo().args(words.split(' ')))])
             }
-            Unit => unit_tests(tier),
+            Unit => tier.builds().iter().try_fold((Counts::default(), true), |sum, build| {
+                let (counts, succeeded) = unit_tests(tier, *build)?;
+                Ok((sum.0.plus(counts), sum.1 && succeeded))
+            }),
             Sim => simulate(tier),
             E2e => e2e::run_tier(tier),
             Diff => compare(tier),
             Storm => {
-                count([storm::run(&storm::Options { seed: Some(1), seconds: 0, mixed: false })])
+                count([run::must(builds::drivers()?().args(["storm", "--seed=1", "--seconds=0"]))])
             }
             Upgrade => match release::binaries()? {
                 Some(released) => e2e::run_upgrades(released),
@@ -178,40 +190,32 @@ fn count<T>(results: impl IntoIterator<Item = Result<T>>) -> Result<(Counts, boo
     ))
 }
 
-/// A cargo command on the whole workspace. For one package, features would differ and dependencies be built again.
-fn workspace(subcommand: &[&str]) -> Command {
-    let mut command = cargo();
-    command.args(subcommand).args(["--workspace", "--locked"]);
-    command
-}
-
-/// Makes the development build the binary under test, unless one was given. It checks more than a release build.
-pub fn build_product() -> Result<()> {
+/// Builds the binary under test, unless one was given. It checks more than a release build.
+pub fn build_product(tier: Tier) -> Result<()> {
     if paths::given_binary().is_some() {
         return Ok(());
     }
-    run::must(workspace(&["build"]).args(["--bin", "redoubt"]))?;
+    let built = if tier == Tier::Core { Build::Dev } else { Build::Checked }.program("redoubt")?;
     // A copy, because later builds may replace cargo's file while tests start it.
     let directory = paths::target().join("under-test");
     let _ = std::fs::remove_dir_all(&directory);
     std::fs::create_dir_all(&directory)?;
-    std::fs::copy(paths::target().join("debug/redoubt"), directory.join("redoubt"))?;
+    std::fs::copy(built, directory.join("redoubt"))?;
     paths::set_redoubt_binary(directory.join("redoubt"));
     Ok(())
 }
 
 /// Compiles what [`Part::Unit`] runs.
-pub fn build_unit_tests() -> Result<()> {
-    run::must(test_build::wrap(&mut workspace(&["test"]))?.args(["--tests", "--no-run", "--quiet"]))
+pub fn build_unit_tests(tier: Tier) -> Result<()> {
+    tier.builds().iter().try_for_each(|build| run::must(build.unit_tests(false).arg("--no-run")))
 }
 
-fn unit_tests(tier: Tier) -> Result<(Counts, bool)> {
-    let mut command;
-    if run::succeeds(cargo().args(["nextest", "--version"])) {
-        command = workspace(&["nextest", "run", "--tests", "--no-fail-fast", "--retries", "0"]);
-        command.args(["--status-level", "pass", "--hide-progress-bar"]);
-    } else {
-        command = workspace(&["test", "--tests", "--no-fail-fast", "--quiet"]);
+fn unit_tests(tier: Tier, build: Build) -> Result<(Counts, bool)> {
+    let is_nextest = run::succeeds(cargo().args(["nextest", "--version"]));
+    let mut command = build.unit_tests(is_nextest);
+    command.arg("--no-fail-fast");
+    if is_nextest {
+        command.args(["--retries", "0", "--status-level", "pass", "--hide-progress-bar"]);
     }
     match tier {
         Tier::Core | Tier::Rest | Tier::Quick => &mut command,
@@ -232,21 +236,15 @@ fn unit_tests(tier: Tier) -> Result<(Counts, bool)> {
     Ok((counts, succeeded))
 }
 
-/// Compiles what [`Part::Sim`] runs.
-pub fn build_simulator() -> Result<()> {
-    run::must(workspace(&["build"]).args(["--quiet", "--bin", "sim"]))
-}
-
 fn simulate(tier: Tier) -> Result<(Counts, bool)> {
-    build_simulator()?;
+    let sim = Build::Checked.program("sim")?;
     // A number of seeds, not of seconds: what is checked must not depend on the machine's speed.
     let runs = match tier {
-        Tier::Core | Tier::Quick => {
+        Tier::Rest | Tier::Quick => {
             ["--seeds 20", "--data --seeds 4", "--cluster --seeds 4", "--moves --seeds 2"]
         }
         _ => ["--seeds 80", "--data --seeds 15", "--cluster --seeds 15", "--moves --seeds 8"],
     };
-    let sim = paths::target().join("debug/sim");
     count(runs.map(|arguments| run::must(Command::new(&sim).args(arguments.split(' ')))))
 }
 
@@ -255,24 +253,26 @@ fn compare(tier: Tier) -> Result<(Counts, bool)> {
         Tier::Rest | Tier::Quick => (1, 25_000, &[][..]),
         _ => (5, 100_000, NEWER_YARDSTICKS),
     };
-    let seeded = |server, seed, only| diff::Options::seeded(server, seed, commands, only);
-    let mut runs: Vec<_> = (1..=seeds).map(|seed| seeded("redis-server", seed, None)).collect();
-    runs.push(seeded("redis-server", 1, None).through_router());
-    runs.push(seeded("redis-server", 1, None).through_cluster());
-    let rounds = |count, shards| seeded("redis-server", 1, None).across_failovers(count, shards);
-    for shards in [None, Some(2)] {
-        runs.extend([rounds(2 * seeds, shards).calm(), rounds(4 * seeds, shards)]);
+    let random = |seed: u64, more: &str| format!("--seed={seed} --commands={commands} {more}");
+    let mut runs: Vec<_> = (1..=seeds).map(|seed| (random(seed, ""), None)).collect();
+    runs.extend(["--router", "--router-cluster"].map(|way| (random(1, way), None)));
+    let rounds = |count: u64, more: &str| (format!("--seed=1 --failovers={count} {more}"), None);
+    for shape in ["", "--shards=2"] {
+        runs.extend([rounds(2 * seeds, &format!("--calm {shape}")), rounds(4 * seeds, shape)]);
     }
-    runs.extend(tier.is_long().then(|| rounds(4 * seeds, Some(1))));
+    runs.extend(tier.is_long().then(|| rounds(4 * seeds, "--shards=1")));
     if let Some(why) = newer::missing() {
         summary::skip("diff against newer servers", why);
     } else {
-        runs.extend(newer_servers.iter().map(|&(server, only)| seeded(server, 1, only)));
-        runs.extend(
-            ADDITION_YARDSTICKS.map(|server| diff::Options::additions(server, 1, commands)),
-        );
+        let beside = |server: &str, more: &str| random(1, &format!("--a={server} {more}"));
+        runs.extend(newer_servers.iter().map(|&(server, only)| (beside(server, ""), only)));
+        runs.extend(ADDITION_YARDSTICKS.map(|server| (beside(server, "--additions"), None)));
     }
-    count(runs.iter().map(diff::run))
+    let drivers = builds::drivers()?;
+    count(runs.iter().map(|(words, only)| {
+        let only = only.map(|only| format!("--only={only}"));
+        run::must(drivers().arg("diff").args(words.split_whitespace()).args(only))
+    }))
 }
 
 #[cfg(test)]
@@ -281,10 +281,13 @@ mod tests {
 
     #[test]
     fn the_core_and_the_rest_run_each_part_of_the_quick_tier_once() {
-        for part in Part::value_variants().iter().filter(|part| **part != Part::E2e) {
+        for part in
+            Part::value_variants().iter().filter(|part| ![Part::E2e, Part::Unit].contains(part))
+        {
             let [core, rest, quick] =
                 [Tier::Core, Tier::Rest, Tier::Quick].map(|tier| u8::from(part.is_in(tier)));
             assert_eq!(core + rest, quick, "{part:?}");
         }
+        assert!([Tier::Core.builds(), Tier::Rest.builds()].concat() == Tier::Quick.builds());
     }
 }

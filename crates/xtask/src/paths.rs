@@ -2,6 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use anyhow::{Context, Result};
 
 /// The root of the workspace.
 pub fn root() -> PathBuf {
@@ -34,4 +37,13 @@ pub fn given_binary() -> Option<PathBuf> {
 /// The product's binary; the release build unless another one was given.
 pub fn redoubt_binary() -> PathBuf {
     given_binary().unwrap_or_else(|| target().join("release").join("redoubt"))
+}
+
+/// A new empty folder below the target folder.
+pub fn scratch_dir(purpose: &str) -> Result<PathBuf> {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    let number = COUNT.fetch_add(1, Ordering::Relaxed);
+    let dir = target().join("scratch").join(format!("{purpose}-{}-{number}", std::process::id()));
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    Ok(dir)
 }

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{conda, e2e, paths, run};
+use crate::{builds, conda, e2e, paths, run};
 
 /// Set while this program is cargo's wrapper: the flags for every crate of the workspace, and those for the binary alone.
 const CRATE_FLAGS: &str = "XTASK_CRATE_FLAGS";
@@ -113,7 +113,7 @@ fn train(instrumented: &Path, home: &Path, profdata: &Path) -> Result<PathBuf> {
         std::fs::remove_dir_all(&raw)?;
     }
     run::must(
-        Command::new(std::env::current_exe()?)
+        builds::drivers()?()
             .arg("train")
             .env("REDOUBT_BIN", instrumented)
             .env("LLVM_PROFILE_FILE", raw.join("%m.profraw"))

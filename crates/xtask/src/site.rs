@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn linked_files_are_copied_and_dead_links_are_named() -> Result<()> {
-        let site = crate::server::scratch_dir("site")?;
+        let site = paths::scratch_dir("site")?;
         let links = [
             "#here",
             "#gone",

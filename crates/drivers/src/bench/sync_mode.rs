@@ -15,9 +15,10 @@ use serde_json::Value as Json;
 use super::Setting;
 use super::load::{Kind, Load, Requests};
 use super::report::{Bound, Report, Row, median};
-use crate::server::{Program, Server, free_port, scratch_dir};
+use crate::paths;
+use crate::paths::scratch_dir;
+use crate::server::{Program, Server, free_port};
 use crate::wire::{Client, encode};
-use crate::{newer, paths};
 
 const PEERS: [&str; 2] = ["redis-8.8", "valkey-9.1"];
 pub const CLIENTS: usize = 50;
@@ -80,7 +81,7 @@ impl Bench {
         }
         drop(plain);
         for peer in PEERS {
-            let servers = start_replicated(&newer::program(peer)?, &[])?;
+            let servers = start_replicated(&Program::named(peer)?, &[])?;
             for pipeline in [16, 1] {
                 let targets = [Target::WithWait(servers[0].port), ours];
                 self.compare(

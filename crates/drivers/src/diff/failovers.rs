@@ -21,9 +21,10 @@ use self::workloads::{Side, Tally};
 use super::Options;
 use crate::bench::retry;
 use crate::machines::Machines;
+use crate::paths;
+use crate::server::Program;
 use crate::server::Server;
 use crate::wire::{Client, Value, escape};
-use crate::{newer, paths};
 
 /// Crashes are detected at once. The long timeout keeps a loaded machine from adding failovers.
 const DIRECTIVES: &[(&str, &str)] = &[
@@ -114,7 +115,7 @@ pub fn run(options: &Options, seed: u64, count: u64) -> Result<u64> {
 
 impl Run<'_> {
     fn start(options: &Options, seed: u64) -> Result<Run<'_>> {
-        let redis = Server::start(&newer::program(&options.a)?, &[("hz", "100")])?;
+        let redis = Server::start(&Program::named(&options.a)?, &[("hz", "100")])?;
         let spread = options.shards.map(|_| ("spread", &*SPREAD.to_string().leak()));
         let group = Machines::with_shards(
             &paths::redoubt_binary(),

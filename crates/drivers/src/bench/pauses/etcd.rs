@@ -11,7 +11,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Store, Writer};
 use crate::bench::retry;
-use crate::server::{free_port, scratch_dir};
+use crate::paths::scratch_dir;
+use crate::server::free_port;
 use crate::{conda, paths};
 
 pub use conda::ETCD_VERSION as VERSION;

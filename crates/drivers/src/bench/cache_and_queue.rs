@@ -11,7 +11,6 @@ use super::Setting;
 use super::load::Load;
 use super::probe::Probe;
 use super::report::{Bound, Report, Row};
-use crate::newer;
 use crate::server::{Program, Server};
 use crate::wire::encode;
 
@@ -22,7 +21,7 @@ fn compare<const N: usize>(
 ) -> Result<([f64; N], [f64; N])> {
     let mut best = [f64::INFINITY; N];
     for peer in &setting.peers.peer {
-        let figures = measure(&newer::program(peer)?)?;
+        let figures = measure(&Program::named(peer)?)?;
         best.iter_mut().zip(figures).for_each(|(best, figure)| *best = best.min(figure));
     }
     Ok((measure(&setting.ours)?, best))

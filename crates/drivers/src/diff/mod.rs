@@ -31,9 +31,9 @@ use self::grammar::Grammar;
 use self::session::{Session, Step, show};
 use self::tokens::Gen;
 use self::versions::Version;
+use crate::paths;
 use crate::server::{Program, Server};
 use crate::wire::{Value, escape};
-use crate::{newer, paths};
 
 /// What the command line says.
 #[derive(clap::Args)]
@@ -77,53 +77,6 @@ pub struct Options {
     /// Run --failovers without this feature, which must fail. It needs a development build.
     #[arg(long, requires = "failovers", value_parser = ["watch", "watch-search", "scripts", "events", "client-id", "invalidation"])]
     without: Option<String>,
-}
-
-impl Options {
-    /// The same run with `--router`.
-    pub fn through_router(self) -> Options {
-        Options { router: true, ..self }
-    }
-
-    /// The same run with `--router-cluster`.
-    pub fn through_cluster(self) -> Options {
-        Options { router_cluster: true, ..self }
-    }
-
-    /// The same run with `--failovers`.
-    pub fn across_failovers(self, count: u64, shards: Option<u8>) -> Options {
-        Options { failovers: Some(count), shards, ..self }
-    }
-
-    /// The same run with `--calm`.
-    pub fn calm(self) -> Options {
-        Options { calm: true, ..self }
-    }
-
-    /// As [`Options::seeded`] with `--additions`.
-    pub fn additions(yardstick: &str, seed: u64, commands: u64) -> Options {
-        Options { additions: true, ..Options::seeded(yardstick, seed, commands, None) }
-    }
-
-    /// A run of this seed: the product beside this yardstick.
-    pub fn seeded(yardstick: &str, seed: u64, commands: u64, only: Option<&str>) -> Options {
-        let (a, only) = (yardstick.into(), only.map(str::to_owned));
-        Options {
-            seed: Some(seed),
-            commands,
-            a,
-            b: None,
-            mismatches: 10,
-            only,
-            additions: false,
-            router: false,
-            router_cluster: false,
-            failovers: None,
-            shards: None,
-            calm: false,
-            without: None,
-        }
-    }
 }
 
 /// Settings that the run changes; put back whenever the servers are emptied.
@@ -196,7 +149,7 @@ pub fn run(options: &Options) -> Result<u64> {
         return failovers::run(options, seed, count);
     }
     let programs = [
-        newer::program(&options.a)?,
+        Program::named(&options.a)?,
         match &options.b {
             Some(line) => Program::parse(line)?,
             None => Program::redoubt()?,

@@ -219,8 +219,7 @@ mod tests {
 
     #[test]
     fn the_pages_are_drawn_from_complete_results_of_one_build() -> Result<()> {
-        let mut store =
-            Store { directory: crate::server::scratch_dir("pages")?, build: "A test.".into() };
+        let mut store = Store { directory: paths::scratch_dir("pages")?, build: "A test.".into() };
         for (name, _) in headings() {
             let mut section =
                 Section { programs: vec!["a".into(), "b".into()], ..Section::default() };

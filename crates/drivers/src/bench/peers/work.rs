@@ -11,7 +11,8 @@ use super::{Bench, Table, scenarios};
 use crate::bench::load::Kind;
 use crate::bench::probe::Latencies;
 use crate::bench::sync_mode::{CLIENTS, KEYS, retry};
-use crate::server::{Server, run_micros, scratch_dir, thread_micros};
+use crate::paths::scratch_dir;
+use crate::server::{Server, run_micros, thread_micros};
 
 pub fn run(bench: &Bench, table: &mut Table) -> Result<()> {
     let mut groups = groups(bench)?;

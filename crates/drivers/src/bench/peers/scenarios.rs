@@ -13,8 +13,9 @@ use super::{Bench, GET, KEYS, SET, Series, Table, Turn, cpu_of};
 use crate::bench::load::{Kind, Load, Requests};
 use crate::bench::memory::COLLECTIONS;
 use crate::bench::mixes::cache_request;
+use crate::paths::scratch_dir;
 use crate::run;
-use crate::server::{Server, free_port, scratch_dir};
+use crate::server::{Server, free_port};
 use crate::wire::{Value, encode};
 
 /// Time for connection buffers to be freed and for rehashing to advance.

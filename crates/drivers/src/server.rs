@@ -24,6 +24,14 @@ pub struct Program {
 }
 
 impl Program {
+    /// One of the newer servers by its name; anything else is taken for a command line.
+    pub fn named(line: &str) -> Result<Program> {
+        match crate::newer::program(line)? {
+            Some(path) => Ok(Program::at(line, &path)),
+            None => Program::parse(line),
+        }
+    }
+
     /// A program by its command line: words separated by blanks.
     pub fn parse(line: &str) -> Result<Program> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
@@ -96,7 +104,7 @@ impl Server {
 
     /// The same without waiting.
     pub fn launch(program: &Program, directives: &[(&str, &str)]) -> Result<Server> {
-        let dir = scratch_dir("server")?;
+        let dir = paths::scratch_dir("server")?;
         let port = free_port()?;
         let child = spawn(program, &dir, port, directives)?;
         Ok(Server { name: program.name.clone(), port, child, dir })
@@ -260,14 +268,4 @@ pub fn free_port() -> Result<u16> {
         }
     }
     bail!("no free port between 20000 and 30000")
-}
-
-/// A new empty folder below the target folder.
-pub fn scratch_dir(purpose: &str) -> Result<PathBuf> {
-    static COUNT: AtomicU32 = AtomicU32::new(0);
-    let number = COUNT.fetch_add(1, Ordering::Relaxed);
-    let dir =
-        paths::target().join("scratch").join(format!("{purpose}-{}-{number}", std::process::id()));
-    std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
-    Ok(dir)
 }

@@ -138,7 +138,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
     }
     let mut programs = vec![setting.ours.clone()];
     for peer in &options.peer {
-        programs.push(newer::program(peer)?);
+        programs.push(Program::named(peer)?);
     }
     let bench = Bench {
         redis_benchmark: newer::install()?.join("redis-8.8/bin/redis-benchmark"),
