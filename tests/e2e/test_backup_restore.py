@@ -26,6 +26,7 @@ def archived(world, *commands, **options):
     return source, archive
 
 
+@pytest.mark.core
 def test_a_flushall_is_undone_in_the_running_group(world):
     group = world.group([PRODUCT] * 2, [PRODUCT] * 3, password="secret", down_after=10_000)
     master, archive = group.data[0], Archive(world)
@@ -80,7 +81,7 @@ def test_keys_that_have_expired_since_are_left_out(world):
     wait_until(lambda: not source.cmd("EXISTS", "brief"), "the key has expired")
     source.cmd("FLUSHALL")
     archive.wait_current()
-    assert "Omit:    1 keys that have expired" in archive.restore(source, until=when)
+    assert "Omit:    1 key that expired" in archive.restore(source, until=when)
     assert source.cmd("KEYS", "*") == ["lasting"]
 
 

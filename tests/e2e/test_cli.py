@@ -91,6 +91,21 @@ def test_options(same):
     same("-u", "http://localhost", "ping")
 
 
+@pytest.mark.redoubt_only
+def test_the_groups_password_is_used_only_on_request(world):
+    server = world.server("redoubt", "requirepass secret", "user admin on >other +@all", password="secret")
+    (world.dir / "password").write_text("other\n")
+
+    def whoami(*flags, **variables):
+        status, out, errors = run([redoubt_binary(), "cli"], *flags, "acl", "whoami", port=server.port, env=variables)
+        return status, (out + errors).decode().strip()
+
+    assert whoami(REDOUBT_PASSWORD="secret")[1].startswith("NOAUTH")
+    assert whoami("--login", REDOUBT_PASSWORD="secret", REDISCLI_AUTH="wrong") == (0, "default")
+    assert whoami("--login", REDOUBT_PASSWORD_FILE=str(world.dir / "password"), REDOUBT_ADMIN_USER="admin") == (0, "admin")
+    assert whoami("--login") == (1, "--login needs a password in REDOUBT_PASSWORD or REDOUBT_PASSWORD_FILE.")
+
+
 def test_lines(same):
     same(stdin=b"get a\n3 incr n\nmulti\nget a\nexec\n\"open\nquit\n")
     same("--csv", stdin=b"lrange l 0 -1\nnosuch\n")

@@ -547,7 +547,7 @@ def test_in_a_cluster_a_former_master_does_not_obey_an_empty_heir(world):
     heir.wait_role("master")
     quick_restart(heir)
     master.start()
-    master.wait_log("the 1 keys here are kept")
+    master.wait_log("the 1 key here is kept")
     heir.wait_replica_of(master)
     same_data(master, heir)
     assert heir.cmd("DBSIZE") == 1

@@ -90,7 +90,7 @@ def test_a_healthy_group_is_shown_verified_and_switched_over(group):
     assert master.cmd("SET", "k", "v") == "OK"
     compared, heading = group.run("verify"), ["Shard 1"] if group.has_shards else []
     for machine, word in (master, "master"), (replica, "equal"):
-        assert_lines(compared, *heading, f"{title(machine)} <hex> 1 keys {word}", "All 3 copies are equal.")
+        assert_lines(compared, *heading, f"{title(machine)} <hex> 1 key {word}", "All 3 copies are equal.")
 
     if group.has_shards:
         not_blocked = "No shard is blocked."
@@ -252,7 +252,7 @@ def test_a_loss_is_accepted_and_confirmed(group):
     assert_refused(group, ["password"], "The group is blocked, <any>", REDOUBT_NEW_PASSWORD="x")
 
     output = group.run("accept-loss")
-    assert_lines(output, f"{title(survivor)} answers, and has 1 keys at offset <n>.", accepted)
+    assert_lines(output, f"{title(survivor)} answers, and has 1 key at offset <n>.", accepted)
     assert_lines(output, f"{title(master)} does not answer, and had <any>, <n> s ago.")
     assert survivor.cmd("GET", "k") == "v"
     for machine in master, replica:

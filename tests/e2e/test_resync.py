@@ -326,4 +326,4 @@ def test_nonsense_in_the_stream_does_not_end_the_guard(world):
     master.end_link_with(encode("SET", "a", 1) + b"nonsense\r\n")
     assert master.replica.info("replication")["slave_repl_offset"] == str(len(encode("SET", "a", 1)))
     master.send_nothing_as(b"b" * 40)
-    master.replica.wait_log("the 1 keys here are kept")
+    master.replica.wait_log("the 1 key here is kept")

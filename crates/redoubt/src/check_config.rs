@@ -11,6 +11,7 @@ use std::io::Read;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 use std::process::ExitCode;
+use stdx::plural;
 
 const USAGE: &str = "\
 Usage: redoubt check-config FILE|- [--sentinel] [--directive value ...]
@@ -67,7 +68,7 @@ fn summary(name: &str, errors: usize) -> ExitCode {
             ExitCode::SUCCESS
         }
         count => {
-            println!("{name}: {count} error{}", if count == 1 { "" } else { "s" });
+            println!("{name}: {}", plural(count, "error"));
             ExitCode::FAILURE
         }
     }

@@ -11,6 +11,16 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
+/// A number with its noun: "1 key", "0 keys", "2 copies". The noun's plural must be regular.
+pub fn plural(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    match noun.strip_suffix('y').filter(|stem| !stem.ends_with(['a', 'e', 'o'])) {
+        _ if count == "1" => format!("1 {noun}"),
+        Some(stem) => format!("{count} {stem}ies"),
+        None => format!("{count} {noun}s"),
+    }
+}
+
 /// An argument of a command that is printed for the user to paste into a shell.
 pub fn shell_word(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:@+,=%".contains(&byte);
@@ -39,6 +49,13 @@ pub fn show_spread(spread: &BTreeSet<u16>) -> String {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn only_one_is_singular() {
+        let texts = [(0, "key"), (1, "key"), (11, "key"), (1, "copy"), (2, "copy"), (2, "day")];
+        let texts = texts.map(|(count, noun)| super::plural(count, noun));
+        assert_eq!(texts, ["0 keys", "1 key", "11 keys", "1 copy", "2 copies", "2 days"]);
+    }
+
     #[test]
     fn a_word_is_quoted_if_a_shell_would_change_it() {
         let quoted = ["/a/b-1.rdb", "a b", "it's", "[::1]:1", "$x", "~", ""].map(super::shell_word);

@@ -3,6 +3,7 @@
 //! The servers word the reasons and remedies. Field names appear in `status --json`.
 
 use serde::{Deserialize, Serialize};
+use stdx::plural;
 
 use crate::Record;
 
@@ -98,8 +99,7 @@ impl SyncStatus {
 
     /// A few words for a table cell.
     pub fn summary(&self) -> String {
-        let copies =
-            format!("{} {}", self.copies, if self.copies == 1 { "copy" } else { "copies" });
+        let copies = plural(self.copies, "copy");
         match self.master {
             _ if self.is_overruled() => "off".into(),
             _ if !self.is_in_force() => "pending".into(),

@@ -25,6 +25,7 @@ mod write;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use stdx::plural;
 
 use anyhow::{Context, Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -118,7 +119,9 @@ impl Restore {
             let sizes: Vec<_> = state
                 .sizes
                 .iter()
-                .map(|(place, keys)| format!("{keys} keys in database {}", place.number()))
+                .map(|(place, keys)| {
+                    format!("{} in database {}", plural(keys, "key"), place.number())
+                })
                 .collect();
             let held = if sizes.is_empty() {
                 "no keys; --until or --before-flush chooses an earlier one".into()
@@ -152,7 +155,7 @@ impl Restore {
         let state = self.rebuild(real_databases.then(Naming::default), Default::default())?;
         let keys = file::write(&state, path, &key_progress())
             .with_context(|| format!("cannot write {shown}"))?;
-        say!("Wrote {keys} keys to {shown}.");
+        say!("Wrote {} to {shown}.", plural(keys, "key"));
         // The process ends, which frees millions of keys faster.
         std::mem::forget(state);
         Ok(())
@@ -245,9 +248,9 @@ impl Restore {
         drop(progress);
         let done = if self.is_copy() { "Copied" } else { "Restored" };
         if plan.replaces() {
-            say!("{done} {} keys and deleted {}.", outcome.written, outcome.deleted);
+            say!("{done} {} and deleted {}.", plural(outcome.written, "key"), outcome.deleted);
         } else {
-            say!("{done} {} keys.", outcome.written);
+            say!("{done} {}.", plural(outcome.written, "key"));
             if let Mode::Merge(_) = plan.mode {
                 say!(
                     "Merged {} list elements. Any others are still queued, or were merged by an earlier run.",
@@ -293,16 +296,16 @@ fn persist<T>(
 }
 
 fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bool) {
-    say!("Add:     {} keys that the target lacks", plan.missing);
+    say!("Add:     {} that the target lacks", plural(plan.missing, "key"));
     if plan.replaces() {
-        say!("Replace: {} keys that it has", plan.present());
+        say!("Replace: {} that it has", plural(plan.present(), "key"));
         let which =
-            if is_copy { "the source lacks" } else { "did not exist then, or have expired since" };
-        say!("Delete:  {} keys that {which}", plan.extra);
+            if is_copy { "the source lacks" } else { "did not exist then, or expired since" };
+        say!("Delete:  {} that {which}", plural(plan.extra, "key"));
     } else {
         say!(
-            "Skip:    {} keys that it has; they keep their present values",
-            plan.present() - plan.merged
+            "Skip:    {} that it has; present values stay",
+            plural(plan.present() - plan.merged, "key")
         );
     }
     if plan.mode == Mode::Skip
@@ -314,7 +317,7 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
         say!("Hint:    lists are among them; --merge puts their old elements back");
     }
     if plan.merged > 0 {
-        say!("Merge:   {} lists that it has", plan.merged);
+        say!("Merge:   {} that it has", plural(plan.merged, "list"));
     }
     if let routed @ [_, ..] = &state.routed()[..] {
         say!(
@@ -323,17 +326,17 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
     }
     if let Some(Settings { users, directives }) = settings {
         say!(
-            "Set:     {} directives, and {} users with the passwords that they had then",
-            directives.len(),
-            users.len()
+            "Set:     {}, and {} with the passwords of that time",
+            plural(directives.len(), "directive"),
+            plural(users.len(), "user")
         );
         say!("Warning: the password that you have just used may stop working.");
     }
     if plan.expired > 0 {
-        say!("Omit:    {} keys that have expired since", plan.expired);
+        say!("Omit:    {} that expired since", plural(plan.expired, "key"));
     }
     if !state.extras.libraries.is_empty() {
-        say!("Load:    {} function libraries", state.extras.libraries.len());
+        say!("Load:    {}", plural(state.extras.libraries.len(), "function library"));
     }
     if !is_copy {
         say!("The restore is not atomic, and jobs that have finished since may return.");
@@ -371,7 +374,7 @@ fn report_skipped(
             (place.number(), key.to_vec())
         })
     };
-    say!("Skipped {count} keys that the target has:");
+    say!("Skipped {} that the target has:", plural(count, "key"));
     all().take(SKIPPED_SHOWN).for_each(|(db, key)| say!("  db {db} {}", show_key(&key)));
     match file.map(BufWriter::new) {
         Some(mut file) => {

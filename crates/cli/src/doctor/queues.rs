@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use stdx::plural;
 
 use queues::remote::{Connection, Pass, Refused, Remote};
 use queues::{Detector, Library, REPLY_LIST_PATTERN};
@@ -162,10 +163,10 @@ impl QueueFacts {
         let orphans = self.orphans.iter().map(|(db, &count)| Finding {
             grade: Grade::Advice,
             text: format!(
-                "The node at {addr} has {count} orphaned Celery reply list{} ({REPLY_LIST_PATTERN}) in database {db}. A `celery \
+                "The node at {addr} has {} ({REPLY_LIST_PATTERN}) in database {db}. A `celery \
                  inspect` or `celery control` that is killed, as by a probe's timeout, leaves one, and it never expires. Give the \
                  probe more time, and delete the lists: see \"Orphaned reply lists\" in the manual's page on job queues.",
-                if count == 1 { "" } else { "s" }
+                plural(count, "orphaned Celery reply list")
             ),
         });
         evictable.chain(orphans).collect()

@@ -62,6 +62,7 @@ prompt with history.
   --json             print replies as JSON (asks for RESP3, unless -2); --quoted-json: in ASCII
   --quoted-input     arguments are quoted strings, as in '\"a b\"'
   --askpass          ask for the password
+  --login            log in with REDOUBT_PASSWORD or REDOUBT_PASSWORD_FILE, and REDOUBT_ADMIN_USER
   --raw              print replies as they are (default when standard output is not a terminal)
   --no-raw           format replies (default on a terminal)
   --show-pushes YN   print RESP3 push messages (default: on a terminal)
@@ -154,6 +155,14 @@ fn print_and_leave(text: &str) -> ExitCode {
 }
 
 fn run(mut options: Options) -> io::Result<ExitCode> {
+    if options.group_login {
+        let Some(login) = topology::args::group_login() else {
+            eprintln!("--login needs a password in REDOUBT_PASSWORD or REDOUBT_PASSWORD_FILE.");
+            return Ok(ExitCode::FAILURE);
+        };
+        options.password = Some(login.password);
+        options.user = options.user.or(login.user.map(Into::into));
+    }
     if options.askpass {
         options.password = Some(ask_password()?);
     }

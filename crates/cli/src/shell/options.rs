@@ -56,6 +56,8 @@ pub struct Options {
     pub cluster: bool,
     /// Ask for the password at the terminal.
     pub askpass: bool,
+    /// `--login`
+    pub group_login: bool,
     /// What to do instead of running a command.
     pub mode: Option<Mode>,
     /// Which keys `--scan` and the like look at.
@@ -108,6 +110,7 @@ impl Default for Options {
             quoted_input: false,
             cluster: false,
             askpass: false,
+            group_login: false,
             mode: None,
             pattern: None,
             count: None,
@@ -235,6 +238,7 @@ fn flag(options: &mut Options, name: &str) -> bool {
         "-c" => options.cluster = true,
         "--quoted-input" => options.quoted_input = true,
         "--askpass" => options.askpass = true,
+        "--login" => options.group_login = true,
         // It makes only the cluster manager talk more.
         "--verbose" => {}
         "--pipe" => options.mode = Some(Mode::Pipe),

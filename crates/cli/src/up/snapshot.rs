@@ -2,6 +2,7 @@
 //! share. Field names are an interface for scripts.
 
 use serde::{Deserialize, Serialize};
+use stdx::plural;
 
 use super::event::Event;
 use topology::{SyncStatus, VoterStatus};
@@ -281,7 +282,7 @@ impl NodeStatus {
                 _ => format!("{follows} {link}"),
             },
             (None, _, Some(1)) => "1 replica".into(),
-            (None, _, Some(count)) => format!("{count} replicas"),
+            (None, _, Some(count)) => plural(count, "replica"),
             _ => "-".into(),
         }
     }

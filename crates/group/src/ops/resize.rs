@@ -8,6 +8,7 @@ use crate::view::{Layout, Presence, View};
 use crate::wire::{COPIES, Card, Code, Request, Roster, Sharding};
 use std::collections::BTreeSet;
 use stdx::MonoMs;
+use stdx::plural;
 
 /// Changes the number of shards, or only the places of the whole databases.
 pub struct Resize {
@@ -151,7 +152,7 @@ fn misplaced(request: &Sharding, layout: &Layout) -> Option<String> {
 }
 
 fn shards(count: usize) -> String {
-    if count == 1 { "1 shard".into() } else { format!("{count} shards") }
+    plural(count, "shard")
 }
 
 fn check(layout: &Layout) -> Result<(), String> {

@@ -298,9 +298,13 @@ impl ReplicaLink {
         self.empty_refused += 1;
         let first = self.empty_refused == 1;
         if first {
+            let kept = match own_keys {
+                1 => "1 key here is kept".into(),
+                _ => format!("{own_keys} keys here are kept"),
+            };
             self.warning(format!(
-                "The master {address} came back empty, with a new replication ID; the {own_keys} \
-                 keys here are kept. Promote a replica (REPLICAOF NO ONE), or repeat REPLICAOF to \
+                "The master {address} came back empty, with a new replication ID; the {kept}. \
+                 Promote a replica (REPLICAOF NO ONE), or repeat REPLICAOF to \
                  sync anyway. In a cluster a replica takes over by itself, unless \
                  cluster-replica-no-failover leaves that to CLUSTER FAILOVER FORCE."
             ));

@@ -24,6 +24,7 @@ use runtime::log;
 use server::bus::Managed;
 use std::net::IpAddr;
 use std::sync::Arc;
+use stdx::plural;
 use stdx::{MonoMs, show_host_port};
 
 pub struct Cluster {
@@ -72,7 +73,7 @@ impl Cluster {
                 let set = slots.0.iter().flat_map(|(from, to)| *from..=*to).collect();
                 node.call_cluster(|machine, now| machine.begin_import(now, id, &set))?;
                 self.reporter.import = Some(id);
-                Ok(format!("Importing {} slots", balance::count(slots)))
+                Ok(format!("Importing {}", plural(balance::count(slots), "slot")))
             }
             Planned::Promote => obey(node, &Order::Promote)
                 .map(|()| "Taking over from a master that leaves this shard".into()),

@@ -19,6 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use stdx::MonoMs;
+use stdx::plural;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
@@ -175,8 +176,8 @@ impl Intake {
                 match roles.data.as_ref().map(|data| data.role().node()) {
                     Some(node) if self.loaded.is_some() => {
                         log::notice(&format!(
-                            "Loaded {} keys from {}",
-                            node.keyspace().key_count(),
+                            "Loaded {} from {}",
+                            plural(node.keyspace().key_count(), "key"),
                             path.display()
                         ));
                         formation.handle_input(now, Input::Loaded);

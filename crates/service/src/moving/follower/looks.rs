@@ -12,6 +12,7 @@ use group::verdict::progress;
 use group::wire::{KnownSource, MACHINES_MIN};
 use router::{Router, Steering};
 use stdx::MonoMs;
+use stdx::plural;
 
 /// A machine that is further behind would lengthen the cutover's pause.
 const LAG_BYTES_MAX: u64 = 32 << 20;
@@ -123,10 +124,12 @@ impl Follower {
             let keys = counts.fold(0, u64::saturating_add);
             match node.recent_key_count() {
                 own if own > keys => format!(
-                    "It still has {own} keys, and the source only {keys}. KEEP ITS DIRECTORY, which may hold the only copy. If the source has restarted, the machine needs free disk space to set that aside."
+                    "It still has {}, and the source only {keys}. KEEP ITS DIRECTORY, which may hold the only copy. If the source has restarted, the machine needs free disk space to set that aside.",
+                    plural(own, "key")
                 ),
                 own => format!(
-                    "It is syncing, and has {own} of {keys} keys. If that stands still, see its log."
+                    "It is syncing, and has {own} of {}. If that stands still, see its log.",
+                    plural(keys, "key")
                 ),
             }
         } else if self.options.config.appendonly && node.log().synced_stream_offset().is_none() {
