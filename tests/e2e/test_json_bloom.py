@@ -296,7 +296,7 @@ def test_a_cutover_compares_the_bits_of_a_large_filter_while_it_changes(world):
             added.append(f"item {len(added)}")
             ask("BF.ADD", "large", added[-1])
 
-    # The machine cannot compare while the source refuses, so it first sees the filter with its wrong bits, in the second chunk.
+    # The machine cannot compare while the source refuses, so it first sees the filter with wrong bits in chunk two.
     assert ask("ACL", "SETUSER", "default", "-bf.scandump") == b"OK"
     assert ask("BF.RESERVE", "large", 0.001, 10_000_000) == b"OK"
     wait_until(lambda: machine.at(machine.data_port, "EXISTS", "large"), "the filter has arrived")

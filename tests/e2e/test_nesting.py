@@ -1,4 +1,7 @@
-"""Input that is nested to each limit, and beyond it, gets a reply. Stack frames are largest in the unoptimised build, which the core tests."""
+"""Input that is nested to each limit, and beyond it, gets a reply.
+
+Stack frames are largest in the unoptimised build, so these tests are in the core.
+"""
 
 import pytest
 
@@ -10,7 +13,7 @@ pytestmark = [pytest.mark.redoubt_only, pytest.mark.core]
 CALLBACKS = {
     "gsub": "string.gsub('x', 'x', inner)",
     "pcall": "pcall(inner)",
-    "sort": "local is_done table.sort({1, 2}, function() if not is_done then is_done = true inner() end return false end)",
+    "sort": "local ran table.sort({1, 2}, function() if not ran then ran = true inner() end return false end)",
     "coroutine": "coroutine.wrap(inner)()",
 }
 DEEP_TABLE = "local t = {} for i = 1, 1e4 do t = {t} end "
@@ -25,7 +28,8 @@ WORK = [
     "cmsgpack.unpack(string.rep('\\129', 1e4))",
     DEEP_MAP + "cmsgpack.pack(t)",
     "string.find(string.rep('a', 1e3), string.rep('a?', 1e3))",
-    f"redis.call('JSON.SET', 'doc', '$', {DOCUMENT}) redis.call('JSON.MERGE', 'doc', '$', {DOCUMENT}) redis.call('JSON.GET', 'doc', '$..a')",
+    f"redis.call('JSON.SET', 'doc', '$', {DOCUMENT}) redis.call('JSON.MERGE', 'doc', '$', {DOCUMENT})",
+    "redis.call('JSON.GET', 'doc', '$..a')",
 ]
 
 

@@ -1,4 +1,4 @@
-//! Client libraries that do not come with the Python environment: Node's, redis-rs, and the sources of redis-py and fakeredis with their tests.
+//! Client libraries that do not come with the Python environment: Node's, redis-rs, and the sources of Python's libraries with their tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,6 +27,12 @@ pub fn environment(command: &mut Command, python: &Path) -> Result<()> {
     let pins = "tests/e2e/libs/fakeredis-requirements.txt";
     command.env("E2E_FAKEREDIS_PYTHON", crate::python::environment("e2e-fakeredis-venv", pins)?);
     command.env("E2E_FAKEREDIS", sources(python, "fakeredis", pins, "e2e-fakeredis")?);
+    let pins = "tests/e2e/libs/suites-requirements.txt";
+    command.env("E2E_SUITES_PYTHON", crate::python::environment("e2e-suites-venv", pins)?);
+    for name in ["celery", "kombu", "django-redis"] {
+        let variable = format!("E2E_{}", name.to_uppercase().replace('-', "_"));
+        command.env(variable, sources(python, name, pins, &format!("e2e-{name}"))?);
+    }
     command.env("E2E_REDIS_RS", redis_rs_program()?);
     Ok(())
 }
@@ -87,8 +93,9 @@ fn sources(python: &Path, name: &str, pins: &str, folder: &str) -> Result<PathBu
     let pin = pins.lines().find(|line| line.split("==").next() == Some(name));
     let pin = pin.with_context(|| format!("{name} is not pinned"))?;
     let home = paths::target().join(folder);
-    let sources = home.join(pin.replace("==", "-"));
-    let has_tests = || ["tests", "test"].iter().any(|it| sources.join(it).is_dir());
+    let stem = pin.replace('-', "_").replace("==", "-");
+    let sources = home.join(&stem);
+    let has_tests = || ["tests", "test", "t"].iter().any(|it| sources.join(it).is_dir());
     if has_tests() {
         return Ok(sources);
     }
@@ -105,7 +112,7 @@ fn sources(python: &Path, name: &str, pins: &str, folder: &str) -> Result<PathBu
         name,
     ];
     run::must(Command::new(python).args(pip).arg(pin).arg("-d").arg(&home))?;
-    let package = home.join(format!("{}.tar.gz", pin.replace("==", "-")));
+    let package = home.join(format!("{stem}.tar.gz"));
     run::must(Command::new(python).args(["-m", "tarfile", "-e"]).arg(&package).arg(&home))?;
     if !has_tests() {
         bail!("{pin} has no tests in its source package");
