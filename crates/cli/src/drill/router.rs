@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
-use stdx::plural;
 
 use net::Client;
 use resp::Value;
@@ -61,15 +60,9 @@ impl Counts {
     /// The counts as part of a sentence.
     pub fn summary(&self) -> String {
         let Counts { jobs, errors, doubled, lost_pops, missed_messages } = self;
-        [
-            (jobs, "job"),
-            (errors, "client error"),
-            (doubled, "doubled write"),
-            (lost_pops, "lost pop"),
-            (missed_messages, "missed message"),
-        ]
-        .map(|(count, noun)| plural(count, noun))
-        .join(", ")
+        format!(
+            "{jobs} jobs, {errors} client errors, {doubled} doubled writes, {lost_pops} lost pops, {missed_messages} missed messages"
+        )
     }
 }
 
