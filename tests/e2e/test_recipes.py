@@ -229,7 +229,7 @@ def test_the_machines_serve_while_the_backups_share_is_away(world):
         return [machine.run(script) for machine in group.machines]
 
     def write(key):
-        wait_output(group.shell, f"{group.login}\nredoubt cli set {key} 1", "OK")
+        wait_output(group.shell, f"{group.login}\nredoubt cli --login set {key} 1", "OK")
 
     for machine in group.machines:
         own = f"{unit}Slice=share{machine.pid}.slice\n"
