@@ -11,6 +11,7 @@ from group_shapes import Group
 from harness import wait_until
 from node_support import PASSWORD, SETTLE
 from sync_support import kill_all, redoubt
+from test_accepted_loss import decline_at_a_terminal
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -90,7 +91,7 @@ def test_a_healthy_group_is_shown_verified_and_switched_over(group):
     assert master.cmd("SET", "k", "v") == "OK"
     compared, heading = group.run("verify"), ["Shard 1"] if group.has_shards else []
     for machine, word in (master, "master"), (replica, "equal"):
-        assert_lines(compared, *heading, f"{title(machine)} <hex> 1 key {word}", "All 3 copies are equal.")
+        assert_lines(compared, *heading, f"{title(machine)} <hex> 1 keys {word}", "All 3 copies are equal.")
 
     if group.has_shards:
         not_blocked = "No shard is blocked."
@@ -251,8 +252,10 @@ def test_a_loss_is_accepted_and_confirmed(group):
     assert_refused(group, ["verify"], f"{shard}Nothing was compared. The group is blocked, <any>")
     assert_refused(group, ["password"], "The group is blocked, <any>", REDOUBT_NEW_PASSWORD="x")
 
+    # A machine counts its keys about once a second, and the only write came just before the kill.
+    wait_until(lambda: "answers, and has 1 keys" in decline_at_a_terminal(survivor), "the key is counted")
     output = group.run("accept-loss")
-    assert_lines(output, f"{title(survivor)} answers, and has 1 key at offset <n>.", accepted)
+    assert_lines(output, f"{title(survivor)} answers, and has 1 keys at offset <n>.", accepted)
     assert_lines(output, f"{title(master)} does not answer, and had <any>, <n> s ago.")
     assert survivor.cmd("GET", "k") == "v"
     for machine in master, replica:

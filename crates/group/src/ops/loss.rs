@@ -7,7 +7,6 @@ use crate::view::{Phase, ReplicaSet, View};
 use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId, Sharding};
 use membership::Reason;
 use stdx::MonoMs;
-use stdx::plural;
 
 /// A shard's node drops the order while it still believes in its master.
 const RETRY_MS: u64 = 3000;
@@ -32,7 +31,7 @@ pub struct AcceptLoss {
 fn amount(Holding { keys, offset, .. }: Holding) -> String {
     match keys {
         Some(0) => "NO KEYS".into(),
-        Some(keys) => format!("{} at offset {offset}", plural(keys, "key")),
+        Some(keys) => format!("{keys} keys at offset {offset}"),
         None => format!("an unknown number of keys at offset {offset}"),
     }
 }

@@ -12,7 +12,6 @@ use crate::wire::{
 };
 use membership::Reason;
 use stdx::MonoMs;
-use stdx::plural;
 
 /// Takes a machine out of the group for good.
 pub struct Remove {
@@ -83,10 +82,8 @@ impl Remove {
         let (machine, count) =
             (&self.machine, view.roster.active().filter(|it| it.id != self.machine.id).count());
         let name = if machine.host.is_empty() { show_id(machine.id) } else { machine.title() };
-        let mut text = format!(
-            "Removed {name}, and revoked its login. The group has {}.",
-            plural(count, "machine")
-        );
+        let mut text =
+            format!("Removed {name}, and revoked its login. The group has {count} machines.");
         if view.cards().any(|card| card.health.is_master && card.health.min_copies > count as u64) {
             text += &format!(
                 "\nWarning: writes need more copies than that. Run `redoubt group set sync-min-copies {count}`."

@@ -5,7 +5,6 @@ use crate::verdict;
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Id, Machine, Request, Sample, ShardId, Verification, show_id};
 use stdx::MonoMs;
-use stdx::plural;
 
 const UNTIL: &str = "the copies are compared";
 
@@ -91,9 +90,7 @@ fn row(view: &View, result: &Verification, id: Id, finding: Sample) -> String {
         None => "not compared",
     };
     match finding {
-        Sample::Digest { sum, keys } => {
-            format!("{name}  {sum:016x}  {}  {word}", plural(keys, "key"))
-        }
+        Sample::Digest { sum, keys } => format!("{name}  {sum:016x}  {keys} keys  {word}"),
         Sample::Busy => {
             format!("{name}  not compared: it or the master was saving, syncing or paused")
         }

@@ -4,7 +4,6 @@ use super::Finding;
 use super::machine::megabytes;
 use crate::view::{ReplicaSet, View, zone_count};
 use crate::wire::{COPIES, Code};
-use stdx::plural;
 
 /// A whole database is too large from this share of a machine's memory on.
 const LARGE_PERCENT: u64 = 70;
@@ -72,7 +71,7 @@ pub(super) fn resizing(view: &View) -> Option<Finding> {
         .values()
         .find_map(|it| view.card(it.master)?.health.shards.as_ref()?.failure.as_ref());
     let obstacle = match failure {
-        _ if lacking > 0 => format!(" Start {}.", plural(lacking, "more machine")),
+        _ if lacking > 0 => format!(" Start {lacking} more machines."),
         Some(why) => format!(
             " The last migration failed, and is tried again: {why}. `redoubt group rebalance` makes a new plan."
         ),
@@ -97,9 +96,8 @@ pub(super) fn strays(view: &View) -> Option<Finding> {
     let count =
         layout.machines.iter().fold(0, |sum: u64, it| sum.saturating_add(it.load.stray_keys));
     let text = format!(
-        "Cluster clients have {} in a database that is not spread, where plain clients do not see them. Give cluster clients \
-         a database that `spread` names.",
-        plural(count, "key")
+        "Cluster clients have {count} keys in a database that is not spread, where plain clients do not see them. Give cluster clients \
+         a database that `spread` names."
     );
     (count > 0).then(|| Finding::warning(Code::StrayKeys, &text))
 }

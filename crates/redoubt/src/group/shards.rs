@@ -4,7 +4,6 @@ use group::ops::show_bytes;
 use group::view::{Layout, balance};
 use group::wire::{Lead, Machine, Roster, show_id};
 use serde_json::{Value, json};
-use stdx::plural;
 
 /// The whole databases that a shard has the slots of.
 fn databases(state: &Layout, lead: &Lead) -> Vec<u16> {
@@ -46,8 +45,8 @@ pub fn summary(state: &Layout) -> String {
             .map(|(number, bytes)| format!(", database {number} ({})", show_bytes(*bytes)))
             .collect();
         text += &format!(
-            "Shard {shard}: {}, {}{limit}{whole}\n",
-            plural(balance::count(&lead.slots), "slot"),
+            "Shard {shard}: {} slots, {}{limit}{whole}\n",
+            balance::count(&lead.slots),
             show_bytes(load.used)
         );
     }
