@@ -74,7 +74,7 @@ enum Command {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Move whole databases to the shards that have room, beside the load. Shows its plan and asks
+    /// Move whole databases to the shards that have room, while clients keep working. Shows its plan and asks
     Rebalance {
         /// Do not ask
         #[arg(short, long)]
