@@ -32,8 +32,8 @@ def test_a_new_source_waits_its_turn_and_keeps_the_old_series(world):
     wait_until(lambda: not own.exists(), "retention has run", RECOVERY)
 
     assert "--series N" in archive.restore(target, status=1)
-    assert "Restored 1 key" in archive.restore(target, until=last)
-    assert "Skipped 1 key" in archive.restore(target, "--series", 1)
+    assert "Restored 1 keys" in archive.restore(target, until=last)
+    assert "Skipped 1 keys" in archive.restore(target, "--series", 1)
     assert "present one" in archive.run("delete", "--series", 2, "--yes", status=1)
     archive.run("delete", "--series", 1, "--yes")
     archive.wait_current()
@@ -71,7 +71,7 @@ def test_the_recipe_for_a_total_loss(world):
         archive.wait_current()
     assert machines[1].at(machines[1].port, "LLEN", "jobs", login=["shop", "its-secret"]) == 100
     assert first.cmd("ACL", "LIST") == users and first.at(first.port, "CONFIG", "GET", "timeout")[1] == "777"
-    assert "Wrote 1 key " in archive.run("restore", "--output", world.dir / "new.rdb")
+    assert "Wrote 1 keys" in archive.run("restore", "--output", world.dir / "new.rdb")
 
 
 def test_users_are_those_of_the_moment(world):

@@ -121,7 +121,7 @@ def test_db_chooses_its_own_flush_and_an_empty_selection_says_so(world):
     archive.restore(source, "--before-flush", "--db", 1)
     assert set(contents([source], (0, 1))) == {(1, b"job")}
     output = archive.restore(source, "--before-flush", "--match", "absent")
-    assert "selection is empty" in output and "1 key in database 0" in output
+    assert "selection is empty" in output and "1 keys in database 0" in output
 
 
 @pytest.mark.parametrize("pins", [False, True])

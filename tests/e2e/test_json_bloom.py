@@ -3,6 +3,7 @@
 import json
 import subprocess
 import threading
+import time
 
 import pytest
 
@@ -10,6 +11,7 @@ from backup_support import Archive, contents, moment
 from files import rewrite
 from group_shapes import Group
 from harness import PRODUCT, RespError, redoubt_binary, same_data, wait_until
+from network import Proxy
 from node_support import SETTLE
 from test_eviction import MIB
 from test_memory import number
@@ -315,3 +317,70 @@ def test_a_cutover_compares_the_bits_of_a_large_filter_while_it_changes(world):
         writer.join()
     machine.group("cutover", "--yes")
     assert set(machine.at(machine.data_port, "BF.MEXISTS", "large", *added)) == {1}
+
+
+class DriftingLink(Proxy):
+    """The way to a source. It stands in for the arithmetic of Redis: the machines add 0.00 where the source adds 7.77."""
+
+    def __init__(self, server):
+        self.before_pause, self.seconds_per_dump = [], 0
+        super().__init__(server.port)
+
+    def _pieces(self, source):
+        for data in super()._pieces(source):
+            while b"PAUSE\r\n$5\r\n10000" in data and self.before_pause:
+                self.before_pause.pop(0)()
+            if b"$4\r\nDUMP\r\n" in data:
+                time.sleep(self.seconds_per_dump)
+            yield data.replace(b"$4\r\n7.77\r\n", b"$4\r\n0.00\r\n")
+
+
+def follow_drifting(world):
+    old = source(world, kind=PRODUCT)
+    ask, link = old.raw().command, DriftingLink(old)
+    world.background(link)
+    assert ask("JSON.SET", "doc", "$", '{"n":1.5}') == b"OK"
+    (machine,) = follow(world, f"127.0.0.1:{link.port}", count=1)
+    return old, ask, link, machine
+
+
+@pytest.mark.parametrize(("lines", "culprit"), [
+    ([], "'doc' in database 0"),
+    (["RENAME doc other"], "'other' in database 0"),
+    (["MOVE doc 2"], "'doc' in database 2"),
+    (["SWAPDB 0 3"], "'doc' in database 3"),
+    # The machine deletes the root's last child, and so the key.
+    (["JSON.DEL doc $[?(@<2)]"], "'doc' in database 0"),
+], ids=["write", "rename", "move", "swap", "delete"])
+def test_a_cutover_compares_what_was_written_just_before_the_pause(world, lines, culprit):
+    old, ask, link, machine = follow_drifting(world)
+    link.before_pause = [lambda line=line: ask(*line.split()) for line in ["JSON.NUMINCRBY doc $.n 7.77", *lines]]
+    assert f"copy of {culprit} differs" in machine.group("cutover", "--yes", code=1)
+    assert old.role_name() == "master"
+
+    key, db = culprit.split("'")[1], culprit[-1]
+    assert ask("SELECT", db) == ask("RESTORE", key, 0, ask("DUMP", key), "REPLACE") == b"OK"
+    wait_note(machine, "Every machine has the data")
+    machine.group("cutover", "--yes")
+    moved = machine.raw().command
+    assert moved("SELECT", db) == b"OK" and moved("JSON.GET", key) == b'{"n":9.27}'
+
+
+def test_a_cutover_is_refused_if_the_pause_is_too_short_to_compare(world):
+    old, ask, link, machine = follow_drifting(world)
+
+    def write():
+        for number in range(2000):
+            assert ask("JSON.SET", f"new {number}", "$", "1") == b"OK"
+        link.seconds_per_dump = 0.6
+
+    link.before_pause = [write]
+    assert "pause was too short to compare" in machine.group("cutover", "--yes", code=1)
+    assert old.role_name() == "master"
+    link.seconds_per_dump = 0
+    wait_note(machine, "Every machine has the data")
+    # This key expires during the pause, when the source hides it but cannot delete it.
+    link.before_pause = [lambda: ask("COPY", "doc", "brief"), lambda: ask("PEXPIRE", "brief", 100)]
+    link.before_pause.append(lambda: setattr(link, "seconds_per_dump", 0.2))
+    machine.group("cutover", "--yes")
+    assert machine.raw().command("EXISTS", "new 0", "new 1999", "brief") == 2

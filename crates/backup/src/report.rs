@@ -1,7 +1,6 @@
 //! `redoubt backup list` and `verify`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use stdx::plural;
 
 use anyhow::{Result, ensure};
 use indicatif::HumanBytes;
@@ -39,9 +38,8 @@ pub fn list(archive: &Archive) -> Result<()> {
     let snapshots: usize = index.all_chains().map(|chain| chain.snapshots.len()).sum();
     let kind = if index.source.is_cluster { "cluster" } else { "group" };
     say!(
-        "Archive:  {}, of a {kind}: {}, {}",
+        "Archive:  {}, of a {kind}: {snapshots} snapshots, {}",
         archive.store.location(),
-        plural(snapshots, "snapshot"),
         HumanBytes(bytes)
     );
     let (writer, now) = (&index.writer, time::now());
@@ -73,8 +71,8 @@ pub fn list(archive: &Archive) -> Result<()> {
         let missing: Vec<_> = series.objects().filter(|&name| is_lost(name)).collect();
         if let Some(first) = missing.first() {
             say!(
-                "missing   {}, wholly or in part, such as {first}; `redoubt backup verify` shows the points that need them",
-                plural(missing.len(), "object")
+                "missing   {} objects, wholly or in part, such as {first}; `redoubt backup verify` shows the points that need them",
+                missing.len()
             );
         }
     }

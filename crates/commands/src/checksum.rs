@@ -133,7 +133,7 @@ fn put_entry(out: &mut Draft, relieve: Relieve<'_>, entry: &Entry) -> io::Result
 }
 
 /// All that a JSON document or a Bloom filter holds, in pieces.
-pub fn module_contents<E>(
+pub(crate) fn module_contents<E>(
     value: ValueRef<'_>,
     each: &mut dyn FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<(), E> {

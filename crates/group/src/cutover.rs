@@ -1,7 +1,7 @@
 //! The cutover from a source to the group, as a state machine without I/O. Every machine runs it, and none leads.
 //!
 //! ```text
-//! Asked --its router is drained--> Holding --all hold: pause the source, catch up--> CaughtUp
+//! Asked --its router is drained--> Holding --all hold: pause the source, catch up, compare--> CaughtUp
 //! CaughtUp --most have caught up: fence the source, flush its last byte--> Commit
 //! any of the first three --an error, a missing machine or a timeout--> Abort
 //! ```
@@ -33,14 +33,16 @@ const DRAIN_MS: u64 = 2000;
 /// How long the first master may be missing before another machine takes its place.
 const TAKEOVER_MS: u64 = 1000;
 
-/// Work for the driver. All but `Flush` and `ConfirmGone` fail unless they reach the attempt's own process, and that is a master or has its fence.
+/// Work for the driver. All but `Compare`, `Flush` and `ConfirmGone` fail unless they reach the attempt's own process, and that is a master or has its fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Check the source once more, and copy its users and settings.
     Prepare,
     /// Pause its writes.
     Pause,
-    /// Make it refuse them.
+    /// Compare the JSON documents and Bloom filters with those of the paused source.
+    Compare,
+    /// Make it refuse writes.
     Fence,
     /// Put this machine's data on disk.
     Flush,
@@ -57,6 +59,8 @@ pub struct Done {
     pub position: Position,
     /// The source has saved its fence.
     pub is_fence_saved: bool,
+    /// Why `Compare` forbids the cutover.
+    pub refusal: Option<String>,
 }
 
 /// Where a machine's router sends requests.
@@ -254,6 +258,9 @@ impl Cutover {
         match task {
             Task::Prepare if facts.is_linked => *mark = Mark::Holding,
             Task::Pause if facts.position.as_ref().is_some_and(has_caught_up) => {
+                if self.result(Task::Compare).is_none() {
+                    return Some(Task::Compare);
+                }
                 *mark = Mark::CaughtUp
             }
             _ => {}
@@ -270,6 +277,7 @@ impl Cutover {
         let missing = asked.find(|id| !facts.heard.contains(id));
         let missing = missing.map(|id| format!("Machine {} does not answer.", show_id(id)));
         let objection = attempt.objection().filter(|_| attempt.end.is_none()).map(String::from);
+        let objection = self.result(Task::Compare).and_then(|it| it.refusal.clone()).or(objection);
         (self.error.clone().filter(|_| is_early || is_late)).or(objection).or(missing).or_else(
             || {
                 is_late.then(|| {

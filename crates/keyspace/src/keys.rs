@@ -371,6 +371,12 @@ impl<'a> Keys<'a> {
         Some(entry)
     }
 
+    /// A command may change this JSON document or Bloom filter in place; see [`crate::ModuleWrites`].
+    #[inline]
+    pub fn note_module_write(&self, key: &[u8]) {
+        self.space().module_writes().note(self.db, key);
+    }
+
     /// A list to be changed.
     pub fn list_mut(&mut self, key: &[u8]) -> Result<Option<&mut List>, WrongType> {
         self.write(key).map(|entry| entry.list_mut().ok_or(WrongType)).transpose()
@@ -506,6 +512,7 @@ impl<'a> Keys<'a> {
         entry.set_access(options.policy.first(options.now));
         if entry.is_module_type() {
             self.space().type_gate().open();
+            self.note_module_write(entry.key());
         }
         if let Some(at) = entry.stamp() {
             self.note_time(entry.key(), at);
@@ -713,6 +720,8 @@ impl<'a> Keys<'a> {
 
     /// Exchanges two databases; the stripes are all held. Who waits for keys of either is woken.
     pub fn swap_dbs(&mut self, a: usize, b: usize) {
+        // The names that it has no longer lead to the same keys.
+        self.space().module_writes().stop();
         let mut ready = Vec::new();
         let now = self.options.now.0;
         for stripe in self.held.each() {

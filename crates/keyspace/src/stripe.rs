@@ -400,6 +400,7 @@ pub struct Keyspace {
     pass_has_timed_fields: AtomicBool,
     pass_has_extended_streams: AtomicBool,
     type_gate: crate::TypeGate,
+    module_writes: crate::ModuleWrites,
     /// What the stripes share of a snapshot.
     pass: Arc<Common>,
     /// Whoever holds it may wait for the stripes that it lacks. Taken before any stripe, or tried for.
@@ -431,6 +432,7 @@ impl Keyspace {
             pass_has_timed_fields: flag(),
             pass_has_extended_streams: flag(),
             type_gate: crate::TypeGate::default(),
+            module_writes: crate::ModuleWrites::default(),
             pass: Arc::default(),
             right: Mutex::new(()),
             claim: Mutex::new(()),
@@ -444,6 +446,11 @@ impl Keyspace {
     #[inline]
     pub fn type_gate(&self) -> &crate::TypeGate {
         &self.type_gate
+    }
+
+    /// Which JSON documents and Bloom filters have been written.
+    pub fn module_writes(&self) -> &crate::ModuleWrites {
+        &self.module_writes
     }
 
     /// An empty one in which every key has the same place as here.
@@ -524,6 +531,7 @@ impl Keyspace {
         entry.set_access(access);
         if entry.is_module_type() {
             self.type_gate.open();
+            self.module_writes.stop();
         }
         db.insert(hash, entry);
         Ok(())

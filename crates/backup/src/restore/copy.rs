@@ -1,7 +1,6 @@
 //! `redoubt backup copy`: a restore from a running server, after which both sides are compared with what was read.
 
 use std::collections::HashMap;
-use stdx::plural;
 
 use anyhow::{Context, Result, bail, ensure};
 use structures::Entry;
@@ -53,23 +52,19 @@ impl Copy {
         let (outdated, unequal) = remedies(plan.mode);
         ensure!(
             changes.count == 0,
-            "{} changed on the source during the copy, so the target is outdated. {outdated}\n{changes}",
-            plural(changes.count, "key")
+            "{} keys have changed on the source during the copy, so the target is outdated. {outdated}\n{changes}",
+            changes.count
         );
         let differences = persist(&mut self.target, "target", |pipeline| {
             differences(pipeline, &mut live, &state, &plan)
         });
         let keys = differences.context(unchecked)?;
-        ensure!(
-            keys.count == 0,
-            "the target differs in {}. {unequal}\n{keys}",
-            plural(keys.count, "key")
-        );
+        ensure!(keys.count == 0, "{} keys differ on the target. {unequal}\n{keys}", keys.count);
         say!("Compared: the source has not changed, and the target has its keys.");
         if plan.mode == Mode::Skip && plan.extra > 0 {
             say!(
-                "The target also has {} that the source lacks; --replace deletes them.",
-                plural(plan.extra, "key")
+                "The target also has {} keys that the source lacks; --replace deletes them.",
+                plan.extra
             );
         }
         // The process ends, which frees millions of keys faster.

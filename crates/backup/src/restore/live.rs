@@ -3,7 +3,6 @@
 //! A walk is no snapshot. So the source is read twice, and the result counts only if both walks agree.
 
 use std::collections::HashSet;
-use stdx::plural;
 
 use anyhow::{Context, Result, ensure};
 use resp::Value;
@@ -87,16 +86,13 @@ impl Live {
         })?;
         ensure!(
             unsupported.count == 0 || self.skips_unsupported,
-            "the source has {} of types that Redoubt lacks. --skip-unsupported leaves them behind:\n{unsupported}",
-            plural(unsupported.count, "key")
+            "the source has {} keys of types that Redoubt lacks. --skip-unsupported leaves them behind:\n{unsupported}",
+            unsupported.count
         );
         left.push("users, settings and cached scripts".into());
         left.iter().for_each(|what| say!("Leave:   {what}"));
         if unsupported.count > 0 {
-            say!(
-                "Leave:   {} of types that Redoubt lacks:\n{unsupported}",
-                plural(unsupported.count, "key")
-            );
+            say!("Leave:   {} keys of types that Redoubt lacks:\n{unsupported}", unsupported.count);
         }
         Ok(Rebuilt {
             time: None,
@@ -159,8 +155,7 @@ fn read_libraries(
     }
     let count = dataset.extras.libraries.len();
     let is_left = count > 0 && !filter.is_everything();
-    Ok(is_left
-        .then(|| format!("{}, because of --db or --match", plural(count, "function library"))))
+    Ok(is_left.then(|| format!("{count} function libraries, because of --db or --match")))
 }
 
 fn search_indexes(pipeline: &mut Pipeline) -> Result<Option<String>> {

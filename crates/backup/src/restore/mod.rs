@@ -25,7 +25,6 @@ mod write;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use stdx::plural;
 
 use anyhow::{Context, Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -119,9 +118,7 @@ impl Restore {
             let sizes: Vec<_> = state
                 .sizes
                 .iter()
-                .map(|(place, keys)| {
-                    format!("{} in database {}", plural(keys, "key"), place.number())
-                })
+                .map(|(place, keys)| format!("{keys} keys in database {}", place.number()))
                 .collect();
             let held = if sizes.is_empty() {
                 "no keys; --until or --before-flush chooses an earlier one".into()
@@ -155,7 +152,7 @@ impl Restore {
         let state = self.rebuild(real_databases.then(Naming::default), Default::default())?;
         let keys = file::write(&state, path, &key_progress())
             .with_context(|| format!("cannot write {shown}"))?;
-        say!("Wrote {} to {shown}.", plural(keys, "key"));
+        say!("Wrote {keys} keys to {shown}.");
         // The process ends, which frees millions of keys faster.
         std::mem::forget(state);
         Ok(())
@@ -248,9 +245,9 @@ impl Restore {
         drop(progress);
         let done = if self.is_copy() { "Copied" } else { "Restored" };
         if plan.replaces() {
-            say!("{done} {} and deleted {}.", plural(outcome.written, "key"), outcome.deleted);
+            say!("{done} {} keys and deleted {}.", outcome.written, outcome.deleted);
         } else {
-            say!("{done} {}.", plural(outcome.written, "key"));
+            say!("{done} {} keys.", outcome.written);
             if let Mode::Merge(_) = plan.mode {
                 say!(
                     "Merged {} list elements. Any others are still queued, or were merged by an earlier run.",
@@ -296,16 +293,16 @@ fn persist<T>(
 }
 
 fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bool) {
-    say!("Add:     {} that the target lacks", plural(plan.missing, "key"));
+    say!("Add:     {} keys that the target lacks", plan.missing);
     if plan.replaces() {
-        say!("Replace: {} that it has", plural(plan.present(), "key"));
+        say!("Replace: {} keys that it has", plan.present());
         let which =
-            if is_copy { "the source lacks" } else { "did not exist then, or expired since" };
-        say!("Delete:  {} that {which}", plural(plan.extra, "key"));
+            if is_copy { "the source lacks" } else { "did not exist then, or have expired since" };
+        say!("Delete:  {} keys that {which}", plan.extra);
     } else {
         say!(
-            "Skip:    {} that it has; present values stay",
-            plural(plan.present() - plan.merged, "key")
+            "Skip:    {} keys that it has; they keep their present values",
+            plan.present() - plan.merged
         );
     }
     if plan.mode == Mode::Skip
@@ -317,7 +314,7 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
         say!("Hint:    lists are among them; --merge puts their old elements back");
     }
     if plan.merged > 0 {
-        say!("Merge:   {} that it has", plural(plan.merged, "list"));
+        say!("Merge:   {} lists that it has", plan.merged);
     }
     if let routed @ [_, ..] = &state.routed()[..] {
         say!(
@@ -326,17 +323,17 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
     }
     if let Some(Settings { users, directives }) = settings {
         say!(
-            "Set:     {}, and {} with the passwords of that time",
-            plural(directives.len(), "directive"),
-            plural(users.len(), "user")
+            "Set:     {} directives, and {} users with the passwords that they had then",
+            directives.len(),
+            users.len()
         );
         say!("Warning: the password that you have just used may stop working.");
     }
     if plan.expired > 0 {
-        say!("Omit:    {} that expired since", plural(plan.expired, "key"));
+        say!("Omit:    {} keys that have expired since", plan.expired);
     }
     if !state.extras.libraries.is_empty() {
-        say!("Load:    {}", plural(state.extras.libraries.len(), "function library"));
+        say!("Load:    {} function libraries", state.extras.libraries.len());
     }
     if !is_copy {
         say!("The restore is not atomic, and jobs that have finished since may return.");
@@ -374,7 +371,7 @@ fn report_skipped(
             (place.number(), key.to_vec())
         })
     };
-    say!("Skipped {} that the target has:", plural(count, "key"));
+    say!("Skipped {count} keys that the target has:");
     all().take(SKIPPED_SHOWN).for_each(|(db, key)| say!("  db {db} {}", show_key(&key)));
     match file.map(BufWriter::new) {
         Some(mut file) => {

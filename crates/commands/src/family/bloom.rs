@@ -226,6 +226,7 @@ fn add_items(
 ) -> CommandResult {
     let Ctx { keys, reply, env, .. } = ctx;
     let (key, start) = (args.at(1), reply.mark());
+    keys.note_module_write(key);
     let Some(entry) = keys.write(key) else {
         return create_and_add(ctx, args, first, settings, is_array);
     };

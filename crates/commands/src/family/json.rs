@@ -122,6 +122,7 @@ fn document_mut<'k>(
     keys: &'k mut Keys<'_>,
     key: &[u8],
 ) -> Result<Option<&'k mut Document>, CommandError> {
+    keys.note_module_write(key);
     keys.write(key).map(|entry| entry.json_mut().ok_or(WRONG_TYPE)).transpose()
 }
 

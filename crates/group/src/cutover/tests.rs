@@ -6,6 +6,8 @@ use stdx::Prng;
 
 #[derive(Default)]
 struct Source {
+    /// The machines' copies have drifted from it.
+    differs: bool,
     run: u64,
     offset: u64,
     paused_until: MonoMs,
@@ -31,9 +33,10 @@ impl Source {
                 (self.fence, self.paused_until) = (Some(attempt.ticket), now);
                 self.frozen.insert(attempt.ticket, self.position());
             }
-            Task::Prepare | Task::Flush => {}
+            Task::Prepare | Task::Compare | Task::Flush => {}
         }
-        Ok(Done { position: self.position(), is_fence_saved: false })
+        let refusal = (task == Task::Compare && self.differs).then(|| "a key differs".into());
+        Ok(Done { position: self.position(), refusal, ..Done::default() })
     }
 }
 
@@ -134,7 +137,7 @@ impl Model {
             let mut result = source.run(self.now, task, &attempt);
             if task == Task::Flush {
                 machine.disk = machine.memory.clone();
-                result = Ok(Done { position: machine.disk.clone(), is_fence_saved: false });
+                result = Ok(Done { position: machine.disk.clone(), ..Done::default() });
             } else if self.prng.chance(self.loss_percent) {
                 result = Err("no answer".into());
             }
@@ -224,6 +227,17 @@ fn no_faults_break_the_invariants_and_the_next_attempt_succeeds() {
         }
     }
     assert!((20..180).contains(&repeated), "{repeated}");
+}
+
+#[test]
+fn a_difference_ends_the_pause_at_once_and_without_a_fence() {
+    for seed in 0..50 {
+        let mut model = Model::new(seed, 1 + seed as usize % 3);
+        model.source.differs = true;
+        model.request(0);
+        assert!(model.run_until(Model::is_back), "seed {seed}");
+        assert!(model.source.frozen.is_empty() && model.now < MonoMs(TIMEOUT_MS), "seed {seed}");
+    }
 }
 
 #[test]

@@ -168,6 +168,7 @@ impl<'a> Held<'a> {
     /// Puts a twin's tables in place of these, which come back; all stripes are held. Whoever watches a
     /// key that is there before or after has seen it change.
     pub fn put_tables(&mut self, tables: Vec<DbStripe>) -> Vec<DbStripe> {
+        self.space.module_writes().stop();
         if tables.iter().any(|table| table.module_keys() > 0) {
             self.space.type_gate().open();
         }

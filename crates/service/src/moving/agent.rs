@@ -20,7 +20,7 @@ const STAMP: [u64; 3] = [0, 0, 1];
 
 /// How long JSON documents and Bloom filters are compared at each look.
 const COMPARING: Duration = Duration::from_millis(250);
-/// The longest that clients wait for the keys that can only be compared while the source is paused.
+/// How long they may be compared while the source is paused.
 const FINISHING: Duration = Duration::from_secs(2);
 
 pub enum Job {
@@ -75,28 +75,25 @@ impl Agent {
         let carried =
             carried.and_then(|result| result.map_err(|why| report.obstacle = Some(why)).ok());
         if copies_users && report.obstacle.is_none() {
-            report.obstacle = self.compare(Some(&report.info)).err();
+            report.obstacle = self.compare(Some(&report.info)).unwrap_or_else(Some);
         }
         Ok((report, carried.unwrap_or_default()))
     }
 
-    /// Takes a turn at the comparison, or without a `source` ends it. The error is an obstacle to the cutover.
-    fn compare(&mut self, source: Option<&Info>) -> Result<(), String> {
+    /// Takes a turn at the comparison, or without a `source` ends it. Returns the obstacle to a cutover, if there is one.
+    fn compare(&mut self, source: Option<&Info>) -> Result<Option<String>, String> {
         let (node, comparison) = (self.data.role().node(), &mut self.comparison);
         let gate = node.keyspace().type_gate();
-        if !gate.is_open() {
-            *comparison = Comparison::default();
-            return Ok(());
-        }
-        if let Some(machine) = gate.obstacles().get(&keyspace::Objector::Machine) {
-            return Err(format!(
+        if let Some(machine) =
+            gate.obstacles().get(&keyspace::Objector::Machine).filter(|_| gate.is_open())
+        {
+            return Ok(Some(format!(
                 "The source has JSON documents or Bloom filters, which {machine} does not support. Upgrade it."
-            ));
+            )));
         }
         // A link that is down is an obstacle by itself, and must not keep the machines from following.
-        if !node.repl().is_link_up() {
-            comparison.restart();
-            return Ok(());
+        if source.is_some() && !node.repl().is_link_up() {
+            return Ok(None);
         }
         let has_reached = |theirs: &Position| {
             let own = position_of(node);
@@ -107,9 +104,7 @@ impl Agent {
             Some(info) => comparison.advance(link, &local, info, COMPARING),
             None => comparison.finish(link, &local, FINISHING),
         });
-        result.map_err(|failure| self.connection.explain(&failure))?;
-        let unchecked = self.comparison.unchecked().filter(|_| source.is_none());
-        self.comparison.obstacle().or(unchecked).map_or(Ok(()), Err)
+        result.map_err(|failure| self.connection.explain(&failure))
     }
 
     fn copy_users(&mut self) -> Result<Carried, String> {
@@ -140,7 +135,7 @@ impl Agent {
                 .role()
                 .flush_aof()
                 .map_err(|why| format!("A machine cannot write its AOF: {why}."))?;
-            return Ok(Done { position, is_fence_saved: false });
+            return Ok(Done { position, ..Done::default() });
         }
         if task == Task::ConfirmGone {
             return self.connection.confirm_gone();
@@ -149,14 +144,10 @@ impl Agent {
             let report = self.connection.report();
             self.look(report, true)?.0.obstacle.map_or(Ok(()), Err)?;
         }
-        let done = self
-            .connection
-            .run(task, attempt)
-            .map_err(|failure| self.connection.explain(&failure))?;
-        if task == Task::Pause {
-            self.compare(None)?;
+        if task == Task::Compare {
+            return self.compare(None).map(|refusal| Done { refusal, ..Done::default() });
         }
-        Ok(done)
+        self.connection.run(task, attempt).map_err(|failure| self.connection.explain(&failure))
     }
 }
 

@@ -1,22 +1,24 @@
 //! Compares this machine's JSON documents and Bloom filters with the source's, before the cutover.
 //!
 //! Redis replicates these commands unchanged, and their effects here can differ: it rounds within arrays of narrow floats, and a filter
-//! depends on the server's defaults. A pass walks the local keys in short turns, and asks the source about those that have changed since
-//! they last agreed. A difference counts only if WATCH shows that the source's key stood still while this machine caught up. Keys that never
-//! stand still are compared while the source is paused.
+//! depends on the server's defaults.
+//!
+//! Invariant: each such key has agreed with the source's since its last write, or is still to be compared. One pass walks the local keys
+//! in short turns, and [`keyspace::ModuleWrites`] adds those that are written afterwards. If that record has a hole, as after a full sync,
+//! the pass begins again. The last turn runs while the source is paused, and must leave no key.
+//!
+//! A difference counts only if WATCH shows that the source's key stood still while this machine caught up.
 
 mod bitmaps;
 
 use super::source::position_of as source_position;
 use bitmaps::Bitmaps;
-use commands::checksum::module_contents;
-use keyspace::{Keyspace, StripeMask};
+use keyspace::{KeyName as Name, Keyspace, StripeMask};
 use os::time::{Duration, Instant};
 use persistence::dump::restore_payload;
 use resp::Value;
 use std::collections::BTreeSet;
-use structures::hash::hash_bytes;
-use structures::{Entry, ValueRef};
+use structures::{BLOOM_TYPE, Entry, JSON_TYPE, ValueRef};
 use topology::{Failure, Info, Link, items, text};
 
 /// The keys that one request to the source names, and about the most bytes that it fetches.
@@ -28,9 +30,8 @@ const DUMP_MAX: usize = 8 << 20;
 const STEP_BUCKETS: usize = 64;
 /// How long this machine may take to catch up with a reply.
 const CATCH_UP: Duration = Duration::from_millis(500);
-
-/// A database and a key.
-type Name = (usize, Vec<u8>);
+/// How far the source's clock may be ahead, and so expire keys that are still here.
+const CLOCK_MS: u64 = 5000;
 
 /// The data node, as far as a comparison needs it.
 pub struct Local<'a> {
@@ -50,39 +51,39 @@ struct Cursor {
 #[derive(Default)]
 pub struct Comparison {
     cursor: Cursor,
-    /// Whether a pass has ended since the data was last replaced.
+    /// Whether the pass has ended.
     is_complete: bool,
-    /// The fingerprints of the values that have agreed in the last pass, and in this one.
-    agreed: [BTreeSet<u64>; 2],
+    /// Keys that have not agreed since their last write.
+    due: BTreeSet<Name>,
     different: BTreeSet<Name>,
-    /// Keys that have changed during each comparison so far.
-    changing: BTreeSet<Name>,
     bitmaps: Bitmaps,
     /// The source is no Redis 8, and this key is a document.
     foreign: Option<Name>,
+    takes_documents: bool,
 }
 
+#[derive(PartialEq)]
 enum Verdict {
     Same,
     Different,
     Changing,
 }
 
-fn fingerprint(db: usize, entry: &Entry) -> u64 {
-    let mut sum = hash_bytes(entry.key()) ^ db as u64;
-    let Ok(()) = module_contents::<std::convert::Infallible>(entry.value(), &mut |piece| {
-        sum = hash_bytes(&[sum, hash_bytes(piece)].map(u64::to_le_bytes).concat());
-        Ok(())
-    });
-    sum
-}
-
 fn is_compared_by_header(entry: &Entry) -> bool {
     matches!(entry.value(), ValueRef::Bloom(filter) if filter.bytes() > DUMP_MAX)
 }
 
-/// Whether the source's reply to DUMP, or to BF.SCANDUMP, shows this value.
-fn agrees(ours: &Entry, reply: &Value) -> bool {
+/// Whether the source's reply to [`fetch`] shows this value, or like this machine no such key.
+fn agrees(ours: Option<&Entry>, reply: &Value) -> bool {
+    let Some(ours) = ours else {
+        return reply.as_str().is_some_and(|name| ![JSON_TYPE, BLOOM_TYPE].contains(&name));
+    };
+    // A paused source hides an expired key, but cannot delete it.
+    let has_expired = |at: i64| at <= (crate::unix_ms() + CLOCK_MS) as i64;
+    let is_absent = matches!(reply, Value::Null) || reply.is_error("ERR not found");
+    if is_absent && ours.stamp().is_some_and(has_expired) {
+        return true;
+    }
     let theirs = reply.as_bytes().and_then(|dump| restore_payload(dump, &Default::default()).ok());
     match (ours.value(), theirs, items(reply)) {
         (ValueRef::Json(ours), Some(structures::Value::Json(theirs)), _) => {
@@ -164,39 +165,73 @@ fn check_rights(replies: &[Value]) -> Result<(), Failure> {
     denied.map_or(Ok(()), |reply| Failure::check(reply.clone()).map(drop))
 }
 
-fn fetch(entry: &Entry) -> Vec<&[u8]> {
-    if is_compared_by_header(entry) {
-        vec![b"BF.SCANDUMP", entry.key(), b"0"]
-    } else {
-        vec![b"DUMP", entry.key()]
+/// The command that shows what the source has in the place of our entry.
+fn fetch<'a>(key: &'a [u8], ours: Option<&Entry>) -> Vec<&'a [u8]> {
+    match ours {
+        None => vec![b"TYPE", key],
+        Some(entry) if is_compared_by_header(entry) => vec![b"BF.SCANDUMP", key, b"0"],
+        Some(_) => vec![b"DUMP", key],
     }
 }
 
 /// Compares one key exactly.
 fn judge(link: &mut Link, local: &Local<'_>, name: &Name) -> Result<Verdict, Failure> {
-    let Some(before) = local.entry(name) else { return Ok(Verdict::Same) };
-    let db = name.0.to_string();
+    let (db, key) = (name.0.to_string(), &name.1[..]);
     let commands = [
         vec![b"SELECT", db.as_bytes()],
-        vec![b"WATCH", &name.1],
-        fetch(&before),
+        vec![b"WATCH", key],
+        fetch(key, local.entry(name).as_ref()),
         vec![b"INFO", b"replication"],
     ];
     let replies = ask(link, &commands)?;
     check_rights(&replies)?;
     let has_caught_up = local.catch_up(&replies[3]);
-    let is_same = local.entry(name).is_none_or(|ours| agrees(&ours, &replies[2]));
+    let ours = local.entry(name);
     let has_stood_still = ask(link, &[vec![b"MULTI"], vec![b"EXEC"]])?[1].as_array().is_some();
-    Ok(match is_same {
-        true => Verdict::Same,
-        false if has_caught_up && has_stood_still => Verdict::Different,
-        false => Verdict::Changing,
+    Ok(match () {
+        () if fetch(key, ours.as_ref()) != commands[2] => Verdict::Changing,
+        () if agrees(ours.as_ref(), &replies[2]) => Verdict::Same,
+        () if has_caught_up && has_stood_still => Verdict::Different,
+        () => Verdict::Changing,
     })
 }
 
 impl Comparison {
-    /// Why the cutover has to wait, or must not happen.
-    pub fn obstacle(&self) -> Option<String> {
+    /// Goes on for about `time`. Returns why the cutover has to wait, or must not happen.
+    pub fn advance(
+        &mut self,
+        link: &mut Link,
+        local: &Local<'_>,
+        source: &Info,
+        time: Duration,
+    ) -> Result<Option<String>, Failure> {
+        self.takes_documents = topology::replicates_json_alike(source);
+        self.take_turn(link, local, Instant::now() + time)?;
+        let is_busy = !self.is_complete || !self.bitmaps.is_complete();
+        let busy = "A machine is comparing its JSON documents and Bloom filters with the source's.";
+        Ok(self.refusal().or(is_busy.then(|| busy.into())))
+    }
+
+    /// Compares all that is left, now that the source is paused and this machine has its last write. Returns why the cutover must not go on.
+    pub fn finish(
+        &mut self,
+        link: &mut Link,
+        local: &Local<'_>,
+        time: Duration,
+    ) -> Result<Option<String>, Failure> {
+        let until = Instant::now() + time;
+        self.take_turn(link, local, until)?;
+        let is_done = self.is_complete && self.due.is_empty() && self.bitmaps.is_complete();
+        let example = self.due.first().map(|name| format!(", such as {},", show(name)));
+        let late = format!(
+            "The source's pause was too short to compare all the JSON documents and Bloom filters{} that were written just before it. \
+             Stop their writers, and try again.",
+            example.unwrap_or_default()
+        );
+        Ok(self.refusal().or((!is_done).then_some(late)))
+    }
+
+    fn refusal(&self) -> Option<String> {
         if let Some(name) = &self.foreign {
             return Some(format!(
                 "The source has JSON documents, such as {}, and only those of Redis 8 can be followed. Stop the writers, and use --from FILE \
@@ -204,144 +239,119 @@ impl Comparison {
                 show(name)
             ));
         }
-        if let Some(name) = self.different.first().or(self.bitmaps.different()) {
-            return Some(format!(
-                "A machine's copy of {} differs from the source's. Write that key again with DUMP and RESTORE … REPLACE on the source.",
-                show(name)
-            ));
-        }
-        (!self.is_complete || !self.bitmaps.is_complete()).then(|| {
-            "A machine is comparing its JSON documents and Bloom filters with the source's.".into()
-        })
-    }
-
-    /// The data is being replaced, so the next pass has to be a whole one.
-    pub fn restart(&mut self) {
-        (self.cursor, self.is_complete) = (Cursor::default(), false);
-        self.bitmaps = Bitmaps::default();
-    }
-
-    /// Goes on for about `time`, or to the end of the pass.
-    pub fn advance(
-        &mut self,
-        link: &mut Link,
-        local: &Local<'_>,
-        source: &Info,
-        time: Duration,
-    ) -> Result<(), Failure> {
-        let (until, mut names) = (Instant::now() + time, Vec::new());
-        self.foreign.take_if(|name| local.entry(name).is_none());
-        self.different.retain(|name| local.entry(name).is_some());
-        if let Some(name) = self.different.first().cloned() {
-            self.settle(link, local, name)?;
-        }
-        loop {
-            let next = local.walk(self.cursor, &mut names);
-            self.cursor = next.unwrap_or_default();
-            let is_over = next.is_none() || Instant::now() >= until;
-            if is_over
-                || names.len() >= BATCH_KEYS
-                || next.is_some_and(|at| at.stripe + at.bucket as usize == 0)
-            {
-                // A failure loses these keys from the pass.
-                self.compare(link, local, source, std::mem::take(&mut names))
-                    .inspect_err(|_| self.restart())?;
-            }
-            if next.is_none() {
-                self.agreed = [std::mem::take(&mut self.agreed[1]), BTreeSet::new()];
-                self.is_complete = true;
-            }
-            if is_over {
-                return self.bitmaps.advance(link, local, until);
-            }
-        }
-    }
-
-    /// Compares the keys that were changing, now that the source is paused. What is left after `time` is [`Self::unchecked`].
-    pub fn finish(
-        &mut self,
-        link: &mut Link,
-        local: &Local<'_>,
-        time: Duration,
-    ) -> Result<(), Failure> {
-        let until = Instant::now() + time;
-        while let Some(name) = self.changing.first().cloned().filter(|_| Instant::now() < until) {
-            self.settle(link, local, name)?;
-        }
-        Ok(())
-    }
-
-    /// Why the cutover must not go on after [`Self::finish`].
-    pub fn unchecked(&self) -> Option<String> {
-        self.changing.first().map(|name| {
+        self.different.first().or(self.bitmaps.different()).map(|name| {
             format!(
-                "Keys such as {} change too often to be compared with the source's, and its pause was too short for all of them. \
-                 Stop their writers, and try again.",
+                "A machine's copy of {} differs from the source's. Write that key again with DUMP and RESTORE … REPLACE on the source.",
                 show(name)
             )
         })
     }
 
-    fn settle(&mut self, link: &mut Link, local: &Local<'_>, name: Name) -> Result<(), Failure> {
-        match judge(link, local, &name)? {
-            Verdict::Same => _ = (self.different.remove(&name), self.changing.remove(&name)),
-            Verdict::Different => _ = (self.changing.remove(&name), self.different.insert(name)),
-            Verdict::Changing => _ = self.changing.insert(name),
+    /// A failure leaves the keys due.
+    fn take_turn(
+        &mut self,
+        link: &mut Link,
+        local: &Local<'_>,
+        until: Instant,
+    ) -> Result<(), Failure> {
+        // The record is taken before any key is read, so a write after that reading is in the next one.
+        let written = local.keyspace.module_writes().take();
+        let is_foreign_gone = self.foreign.as_ref().is_some_and(|name| local.entry(name).is_none());
+        match written.filter(|_| !is_foreign_gone) {
+            Some(mut written) => self.due.append(&mut written),
+            None => {
+                *self = Comparison { takes_documents: self.takes_documents, ..Default::default() }
+            }
         }
-        Ok(())
+        self.is_complete |= !local.keyspace.type_gate().is_open();
+        if self.foreign.is_some() {
+            // The pass will begin again.
+            self.due.clear();
+            return Ok(());
+        }
+        let has_time = || Instant::now() < until;
+        while let Some(name) = self.different.first().cloned().filter(|_| has_time()) {
+            if self.settle(link, local, name)? != Verdict::Same {
+                break;
+            }
+        }
+        // Requests for many keys come first, so that the keys that never stand still cannot take up the turn.
+        let mut doubtful = BTreeSet::new();
+        while !self.is_complete && has_time() {
+            let names = self.walk(local);
+            self.due.extend(names.iter().cloned());
+            self.compare(link, local, &names, &mut doubtful)?;
+        }
+        let due = Vec::from_iter(self.due.difference(&doubtful).cloned());
+        for names in due.chunks(BATCH_KEYS).take_while(|_| has_time()) {
+            self.compare(link, local, names, &mut doubtful)?;
+        }
+        for name in doubtful.into_iter().take_while(|_| has_time()) {
+            self.settle(link, local, name)?;
+        }
+        self.bitmaps.advance(link, local, until)
     }
 
-    /// The keys are of one database.
+    /// The next keys of the pass.
+    fn walk(&mut self, local: &Local<'_>) -> Vec<Name> {
+        let mut names = Vec::new();
+        while !self.is_complete && names.len() < BATCH_KEYS {
+            let next = local.walk(self.cursor, &mut names);
+            (self.cursor, self.is_complete) = (next.unwrap_or_default(), next.is_none());
+        }
+        names
+    }
+
+    fn settle(
+        &mut self,
+        link: &mut Link,
+        local: &Local<'_>,
+        name: Name,
+    ) -> Result<Verdict, Failure> {
+        let verdict = judge(link, local, &name)?;
+        match verdict {
+            Verdict::Same => _ = (self.due.remove(&name), self.different.remove(&name)),
+            Verdict::Different => _ = (self.due.remove(&name), self.different.insert(name)),
+            Verdict::Changing => {}
+        }
+        Ok(verdict)
+    }
+
+    /// Asks for many keys at once. Those that do not agree, which may only be ahead on the source, become `doubtful`.
     fn compare(
         &mut self,
         link: &mut Link,
         local: &Local<'_>,
-        source: &Info,
-        names: Vec<Name>,
+        names: &[Name],
+        doubtful: &mut BTreeSet<Name>,
     ) -> Result<(), Failure> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        for name in names {
-            let Some(entry) = local.entry(&name) else { continue };
-            if matches!(entry.value(), ValueRef::Json(_))
-                && !topology::replicates_json_alike(source)
-            {
-                self.foreign = Some(name);
+        for (at, name) in names.iter().enumerate() {
+            let entry = local.entry(name);
+            match &entry {
+                Some(it) if matches!(it.value(), ValueRef::Json(_)) && !self.takes_documents => {
+                    (self.foreign, self.is_complete) = (Some(name.clone()), true);
+                    return Ok(());
+                }
+                Some(it) if is_compared_by_header(it) => self.bitmaps.add(name),
+                _ => {}
+            }
+            bytes += entry.as_ref().map_or(0, Entry::mem_usage);
+            batch.push((name, entry));
+            if bytes < BATCH_BYTES && names.get(at + 1).is_some_and(|next| next.0 == name.0) {
                 continue;
             }
-            if is_compared_by_header(&entry) {
-                self.bitmaps.add(&name);
+            link.require(&["SELECT", &name.0.to_string()])?;
+            let commands = batch.iter().map(|(name, entry)| fetch(&name.1, entry.as_ref()));
+            let replies = ask(link, &Vec::from_iter(commands))?;
+            check_rights(&replies)?;
+            for ((name, entry), reply) in batch.drain(..).zip(replies) {
+                match agrees(entry.as_ref(), &reply) {
+                    true => _ = (self.due.remove(name), self.different.remove(name)),
+                    false => _ = doubtful.insert(name.clone()),
+                }
             }
-            let print = fingerprint(name.0, &entry);
-            if self.agreed[0].contains(&print) {
-                self.agreed[1].insert(print);
-                continue;
-            }
-            bytes += entry.mem_usage();
-            batch.push((name, entry, print));
-            if bytes >= BATCH_BYTES {
-                bytes = 0;
-                self.compare_batch(link, local, std::mem::take(&mut batch))?;
-            }
-        }
-        self.compare_batch(link, local, batch)
-    }
-
-    fn compare_batch(
-        &mut self,
-        link: &mut Link,
-        local: &Local<'_>,
-        batch: Vec<(Name, Entry, u64)>,
-    ) -> Result<(), Failure> {
-        let Some(((db, _), ..)) = batch.first() else { return Ok(()) };
-        link.require(&["SELECT", &db.to_string()])?;
-        let replies = ask(link, &Vec::from_iter(batch.iter().map(|(_, entry, _)| fetch(entry))))?;
-        for ((name, entry, print), reply) in batch.into_iter().zip(replies) {
-            if agrees(&entry, &reply) {
-                self.agreed[1].insert(print);
-                _ = (self.different.remove(&name), self.changing.remove(&name));
-            } else {
-                self.settle(link, local, name)?;
-            }
+            bytes = 0;
         }
         Ok(())
     }

@@ -326,6 +326,9 @@ impl Follower {
                 .jobs
                 .send(Job::Look { copies_users: self.route == Route::Source && self.is_confirmed });
         }
+        if self.route == Route::Group {
+            self.node().keyspace().module_writes().stop();
+        }
         let has_source =
             self.report.as_ref().is_ok_and(|it| it.info.is_master()) && self.process.is_some();
         self.is_routing = (self.route == Route::Source && has_source) || self.is_urgent(now);

@@ -257,7 +257,7 @@ impl Connection {
                 _ if !is_ours => return Err(changed()),
                 Task::Pause if before.is_master() => {
                     link.require(&["CLIENT", "PAUSE", &TIMEOUT_MS.to_string(), "WRITE"])?;
-                    return Ok(Done { position: position_of(&info(link)?), is_fence_saved: false });
+                    return Ok(Done { position: position_of(&info(link)?), ..Done::default() });
                 }
                 Task::Fence => {
 // It has no effect on a master, so an abort need not undo it. If CONFIG is disabled, the check below decides.
@@ -278,11 +278,11 @@ link.client.call(&["CONFIG", "SET", "replica-read-only", "yes"])?;
 // A refusal comes before the pause. Silence proves nothing, since a source that has died is fenced too.
 let mut accepts = || link.client.call(&["DEL", &format!("{NAME}{host}")]).is_ok_and(|reply| !matches!(reply, Value::Error(_)));
 if is_writable(&after) || accepts() { return Err(Failure::other("it still accepts writes behind the fence. Set its replica-read-only to yes")); }
-                    return Ok(Done { position: position_of(&after), is_fence_saved: false });
+                    return Ok(Done { position: position_of(&after), ..Done::default() });
                 }
-                Task::Prepare | Task::Pause | Task::Flush | Task::ConfirmGone => {}
+                Task::Prepare | Task::Pause | Task::Compare | Task::Flush | Task::ConfirmGone => {}
             }
-            Ok(Done { position: position_of(&before), is_fence_saved: false })
+            Ok(Done { position: position_of(&before), ..Done::default() })
         })
         .map(|done| Done { is_fence_saved: task == Task::Fence && self.save_fence(), ..done })
     }

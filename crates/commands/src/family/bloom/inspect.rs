@@ -149,6 +149,7 @@ pub const LOADCHUNK: Command<DataFn> = Command::new(
 fn load_chunk(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     const BAD_DATA: CommandError = CommandError::new("ERR received bad data");
     let (key, cursor, chunk) = (args.at(1), cursor(args.at(2))?, args.at(3));
+    ctx.keys.note_module_write(key);
     if let Some(entry) = ctx.keys.write(key) {
         let filter = entry.bloom_mut().ok_or(WrongType)?;
         if !filter.load_chunk(cursor.checked_sub(chunk.len() + 1).ok_or(BAD_DATA)?, chunk) {

@@ -120,6 +120,7 @@ fn mset(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         for at in (1..args.len()).step_by(3) {
             let (key, path) = (args.at(at), Path::parse(args.at(at + 1))?);
             let value = Value::parse(args.at(at + 2), None, budget)?;
+            keys.note_module_write(key);
             match keys.before_write(key).map(|entry| entry.value()) {
                 Some(structures::ValueRef::Json(before)) => {
                     budget.allow_for(before.view());
