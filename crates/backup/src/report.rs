@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, ensure};
 use indicatif::HumanBytes;
 use serde_json::json;
+use stdx::counted;
 
 use crate::archive::{Archive, Index, Name, Record, Span};
 use crate::dataset::{Build, Dataset};
@@ -38,8 +39,9 @@ pub fn list(archive: &Archive) -> Result<()> {
     let snapshots: usize = index.all_chains().map(|chain| chain.snapshots.len()).sum();
     let kind = if index.source.is_cluster { "cluster" } else { "group" };
     say!(
-        "Archive:  {}, of a {kind}: {snapshots} snapshots, {}",
+        "Archive:  {}, of a {kind}: {}, {}",
         archive.store.location(),
+        counted(snapshots, "snapshot", "snapshots"),
         HumanBytes(bytes)
     );
     let (writer, now) = (&index.writer, time::now());
@@ -71,8 +73,8 @@ pub fn list(archive: &Archive) -> Result<()> {
         let missing: Vec<_> = series.objects().filter(|&name| is_lost(name)).collect();
         if let Some(first) = missing.first() {
             say!(
-                "missing   {} objects, wholly or in part, such as {first}; `redoubt backup verify` shows the points that need them",
-                missing.len()
+                "missing   {}, wholly or in part, such as {first}; `redoubt backup verify` shows the points that need them",
+                counted(missing.len(), "object", "objects")
             );
         }
     }

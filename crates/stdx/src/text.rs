@@ -11,6 +11,13 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
+/// A number with the words that follow it, in a line that scripts match. Those know only the plural, so only a terminal gets the singular.
+pub fn counted(count: impl std::fmt::Display, one: &str, many: &str) -> String {
+    let (count, is_terminal) =
+        (count.to_string(), std::io::IsTerminal::is_terminal(&std::io::stdout()));
+    format!("{count} {}", if count == "1" && is_terminal { one } else { many })
+}
+
 /// A number with its noun: "1 key", "0 keys", "2 copies". The noun's plural must be regular.
 pub fn plural(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();

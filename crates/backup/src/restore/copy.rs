@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use anyhow::{Context, Result, bail, ensure};
+use stdx::counted;
 use structures::Entry;
 
 use super::compare::Keys;
@@ -52,19 +53,23 @@ impl Copy {
         let (outdated, unequal) = remedies(plan.mode);
         ensure!(
             changes.count == 0,
-            "{} keys have changed on the source during the copy, so the target is outdated. {outdated}\n{changes}",
-            changes.count
+            "{} changed on the source during the copy, so the target is outdated. {outdated}\n{changes}",
+            counted(changes.count, "key has", "keys have")
         );
         let differences = persist(&mut self.target, "target", |pipeline| {
             differences(pipeline, &mut live, &state, &plan)
         });
         let keys = differences.context(unchecked)?;
-        ensure!(keys.count == 0, "{} keys differ on the target. {unequal}\n{keys}", keys.count);
+        ensure!(
+            keys.count == 0,
+            "{} on the target. {unequal}\n{keys}",
+            counted(keys.count, "key differs", "keys differ")
+        );
         say!("Compared: the source has not changed, and the target has its keys.");
         if plan.mode == Mode::Skip && plan.extra > 0 {
             say!(
-                "The target also has {} keys that the source lacks; --replace deletes them.",
-                plan.extra
+                "The target also has {} that the source lacks; --replace deletes them.",
+                counted(plan.extra, "key", "keys")
             );
         }
         // The process ends, which frees millions of keys faster.

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 
 use anyhow::{Context, Result, ensure};
 use resp::Value;
+use stdx::counted;
 use structures::Entry;
 use topology::{items, printable, spread, text};
 
@@ -86,13 +87,16 @@ impl Live {
         })?;
         ensure!(
             unsupported.count == 0 || self.skips_unsupported,
-            "the source has {} keys of types that Redoubt lacks. --skip-unsupported leaves them behind:\n{unsupported}",
-            unsupported.count
+            "the source has {} of types that Redoubt lacks. --skip-unsupported leaves them behind:\n{unsupported}",
+            counted(unsupported.count, "key", "keys")
         );
         left.push("users, settings and cached scripts".into());
         left.iter().for_each(|what| say!("Leave:   {what}"));
         if unsupported.count > 0 {
-            say!("Leave:   {} keys of types that Redoubt lacks:\n{unsupported}", unsupported.count);
+            say!(
+                "Leave:   {} of types that Redoubt lacks:\n{unsupported}",
+                counted(unsupported.count, "key", "keys")
+            );
         }
         Ok(Rebuilt {
             time: None,
@@ -155,7 +159,12 @@ fn read_libraries(
     }
     let count = dataset.extras.libraries.len();
     let is_left = count > 0 && !filter.is_everything();
-    Ok(is_left.then(|| format!("{count} function libraries, because of --db or --match")))
+    Ok(is_left.then(|| {
+        format!(
+            "{}, because of --db or --match",
+            counted(count, "function library", "function libraries")
+        )
+    }))
 }
 
 fn search_indexes(pipeline: &mut Pipeline) -> Result<Option<String>> {

@@ -28,6 +28,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use stdx::counted;
 use structures::ValueRef;
 
 pub use archived::Archived;
@@ -118,7 +119,9 @@ impl Restore {
             let sizes: Vec<_> = state
                 .sizes
                 .iter()
-                .map(|(place, keys)| format!("{keys} keys in database {}", place.number()))
+                .map(|(place, keys)| {
+                    format!("{} in database {}", counted(keys, "key", "keys"), place.number())
+                })
                 .collect();
             let held = if sizes.is_empty() {
                 "no keys; --until or --before-flush chooses an earlier one".into()
@@ -152,7 +155,7 @@ impl Restore {
         let state = self.rebuild(real_databases.then(Naming::default), Default::default())?;
         let keys = file::write(&state, path, &key_progress())
             .with_context(|| format!("cannot write {shown}"))?;
-        say!("Wrote {keys} keys to {shown}.");
+        say!("Wrote {} to {shown}.", counted(keys, "key", "keys"));
         // The process ends, which frees millions of keys faster.
         std::mem::forget(state);
         Ok(())
@@ -245,9 +248,13 @@ impl Restore {
         drop(progress);
         let done = if self.is_copy() { "Copied" } else { "Restored" };
         if plan.replaces() {
-            say!("{done} {} keys and deleted {}.", outcome.written, outcome.deleted);
+            say!(
+                "{done} {} and deleted {}.",
+                counted(outcome.written, "key", "keys"),
+                outcome.deleted
+            );
         } else {
-            say!("{done} {} keys.", outcome.written);
+            say!("{done} {}.", counted(outcome.written, "key", "keys"));
             if let Mode::Merge(_) = plan.mode {
                 say!(
                     "Merged {} list elements. Any others are still queued, or were merged by an earlier run.",
@@ -293,16 +300,23 @@ fn persist<T>(
 }
 
 fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bool) {
-    say!("Add:     {} keys that the target lacks", plan.missing);
+    say!("Add:     {} that the target lacks", counted(plan.missing, "key", "keys"));
     if plan.replaces() {
-        say!("Replace: {} keys that it has", plan.present());
-        let which =
-            if is_copy { "the source lacks" } else { "did not exist then, or have expired since" };
-        say!("Delete:  {} keys that {which}", plan.extra);
+        say!("Replace: {} that it has", counted(plan.present(), "key", "keys"));
+        let which = |verb| match is_copy {
+            true => "that the source lacks".into(),
+            false => format!("that did not exist then, or {verb} expired since"),
+        };
+        let (one, many) = (format!("key {}", which("has")), format!("keys {}", which("have")));
+        say!("Delete:  {}", counted(plan.extra, &one, &many));
     } else {
         say!(
-            "Skip:    {} keys that it has; they keep their present values",
-            plan.present() - plan.merged
+            "Skip:    {}",
+            counted(
+                plan.present() - plan.merged,
+                "key that it has; it keeps its present value",
+                "keys that it has; they keep their present values"
+            )
         );
     }
     if plan.mode == Mode::Skip
@@ -314,7 +328,7 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
         say!("Hint:    lists are among them; --merge puts their old elements back");
     }
     if plan.merged > 0 {
-        say!("Merge:   {} lists that it has", plan.merged);
+        say!("Merge:   {} that it has", counted(plan.merged, "list", "lists"));
     }
     if let routed @ [_, ..] = &state.routed()[..] {
         say!(
@@ -323,17 +337,24 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
     }
     if let Some(Settings { users, directives }) = settings {
         say!(
-            "Set:     {} directives, and {} users with the passwords that they had then",
-            directives.len(),
-            users.len()
+            "Set:     {}, and {} had then",
+            counted(directives.len(), "directive", "directives"),
+            counted(
+                users.len(),
+                "user with the passwords that it",
+                "users with the passwords that they"
+            )
         );
         say!("Warning: the password that you have just used may stop working.");
     }
     if plan.expired > 0 {
-        say!("Omit:    {} keys that have expired since", plan.expired);
+        say!("Omit:    {} expired since", counted(plan.expired, "key that has", "keys that have"));
     }
     if !state.extras.libraries.is_empty() {
-        say!("Load:    {} function libraries", state.extras.libraries.len());
+        say!(
+            "Load:    {}",
+            counted(state.extras.libraries.len(), "function library", "function libraries")
+        );
     }
     if !is_copy {
         say!("The restore is not atomic, and jobs that have finished since may return.");
@@ -371,7 +392,7 @@ fn report_skipped(
             (place.number(), key.to_vec())
         })
     };
-    say!("Skipped {count} keys that the target has:");
+    say!("Skipped {} that the target has:", counted(count, "key", "keys"));
     all().take(SKIPPED_SHOWN).for_each(|(db, key)| say!("  db {db} {}", show_key(&key)));
     match file.map(BufWriter::new) {
         Some(mut file) => {

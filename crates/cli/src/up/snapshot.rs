@@ -2,7 +2,7 @@
 //! share. Field names are an interface for scripts.
 
 use serde::{Deserialize, Serialize};
-use stdx::plural;
+use stdx::counted;
 
 use super::event::Event;
 use topology::{SyncStatus, VoterStatus};
@@ -282,7 +282,7 @@ impl NodeStatus {
                 _ => format!("{follows} {link}"),
             },
             (None, _, Some(1)) => "1 replica".into(),
-            (None, _, Some(count)) => plural(count, "replica"),
+            (None, _, Some(count)) => counted(count, "replica", "replicas"),
             _ => "-".into(),
         }
     }
