@@ -55,7 +55,7 @@ impl Sweep {
 }
 
 /// The arguments that are key names or patterns of them, in order.
-fn name_positions(spec: &CommandSpec, args: &Args<'_>) -> SmallVec<[usize; 8]> {
+pub fn name_positions(spec: &CommandSpec, args: &Args<'_>) -> SmallVec<[usize; 8]> {
     let mut positions: SmallVec<[usize; 8]> = match keys_of(spec, args) {
         Some(keys) => keys.iter().map(|&(at, _)| at).collect(),
         // The command will fail, but may look at a key of fixed position first.

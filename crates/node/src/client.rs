@@ -88,6 +88,8 @@ pub struct ClientInfo {
     pub fd: i32,
     /// Time of the connection, monotonic milliseconds.
     pub created: u64,
+    /// For how many milliseconds it had been connected to its router by then.
+    earlier_ms: AtomicU64,
     /// Names.
     pub names: Mutex<ClientNames>,
     /// Last time that it sent something, monotonic milliseconds.
@@ -179,6 +181,16 @@ pub struct ClientInfo {
 }
 
 impl ClientInfo {
+    /// How long it has been connected, to this node or to its router.
+    pub fn age_secs(&self, now: u64) -> u64 {
+        (now.saturating_sub(self.created) + self.earlier_ms.load(Relaxed)) / 1000
+    }
+
+    /// Takes its router's word for its age. That cannot make it younger than this connection.
+    pub(crate) fn set_age(&self, now: u64, ms: u64) {
+        self.earlier_ms.store(ms.saturating_sub(now.saturating_sub(self.created)), Relaxed);
+    }
+
     /// A fresh connection.
     pub fn new(
         id: u64,
@@ -201,6 +213,7 @@ impl ClientInfo {
             laddr,
             fd,
             created: now,
+            earlier_ms: AtomicU64::new(0),
             names: Mutex::new(ClientNames { user: b"default".to_vec(), ..ClientNames::default() }),
             last_active: AtomicU64::new(now),
             db: AtomicU32::new(0),
@@ -377,7 +390,7 @@ impl ClientInfo {
             self.laddr,
             self.fd,
             names.name,
-            now.saturating_sub(self.created) / 1000,
+            self.age_secs(now),
             now.saturating_sub(self.last_active.load(Relaxed)) / 1000,
             flags,
             self.database(),

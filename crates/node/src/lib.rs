@@ -112,7 +112,7 @@ pub use sentinel::SentinelMode;
 pub use session::{Multi, ReplyMode, Session, Watch};
 pub use settings::Settings;
 pub use shutdown::Shutdown;
-pub use slowlog::{CommandLog, LatencyMonitor, LogEntry, LogKind};
+pub use slowlog::{CommandLog, LatencyMonitor, LogEntry, LogKind, ShortArgs};
 pub use stats::{CommandStat, Stats, WorkerStats};
 pub use status::Status;
 pub use storage::{Persistence, SaveStart, Schedule};

@@ -32,6 +32,46 @@ impl LogKind {
     }
 }
 
+/// A command's arguments, shortened.
+#[derive(Clone, Debug)]
+pub struct ShortArgs {
+    stored: Vec<Vec<u8>>,
+    /// With the key names that the router's client has used, if those differ.
+    plain: Option<Vec<Vec<u8>>>,
+}
+
+impl ShortArgs {
+    /// `plain` has the same words as `stored`, except for the prefixes of the router's databases.
+    pub fn new(stored: &[&[u8]], plain: Option<&[&[u8]]>) -> ShortArgs {
+        ShortArgs { stored: shortened(stored), plain: plain.map(shortened) }
+    }
+
+    /// Only a reader behind a router knows the keys by their plain names.
+    pub fn shown(&self, is_routed: bool) -> &[Vec<u8>] {
+        self.plain.as_ref().filter(|_| is_routed).unwrap_or(&self.stored)
+    }
+}
+
+fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
+    let count = args.len();
+    let keep = if count > SLOWLOG_ARGS_MAX { SLOWLOG_ARGS_MAX - 1 } else { count };
+    let mut short: Vec<Vec<u8>> = args[..keep]
+        .iter()
+        .map(|arg| {
+            let mut text = arg[..arg.len().min(SLOWLOG_ARG_BYTES_MAX)].to_vec();
+            if arg.len() > SLOWLOG_ARG_BYTES_MAX {
+                let more = arg.len() - SLOWLOG_ARG_BYTES_MAX;
+                text.extend_from_slice(format!("... ({more} more bytes)").as_bytes());
+            }
+            text
+        })
+        .collect();
+    if keep < count {
+        short.push(format!("... ({} more arguments)", count - keep).into_bytes());
+    }
+    short
+}
+
 /// One logged command.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
@@ -41,8 +81,8 @@ pub struct LogEntry {
     pub time: i64,
     /// Microseconds that it took, or bytes.
     pub amount: u64,
-    /// Its arguments, shortened.
-    pub args: Vec<Vec<u8>>,
+    /// Its arguments.
+    pub args: ShortArgs,
     /// Peer's address.
     pub addr: String,
     /// Connection's name.
@@ -62,33 +102,17 @@ const SLOWLOG_ARG_BYTES_MAX: usize = 128;
 
 impl CommandLog {
     /// Adds a command; the oldest beyond `max` go.
-    pub fn add<'a>(
+    pub fn add(
         &mut self,
         max: usize,
         time: i64,
         amount: u64,
-        args: impl ExactSizeIterator<Item = &'a [u8]>,
+        args: ShortArgs,
         addr: &str,
         name: &str,
     ) {
         if max == 0 {
             return;
-        }
-        let count = args.len();
-        let keep = if count > SLOWLOG_ARGS_MAX { SLOWLOG_ARGS_MAX - 1 } else { count };
-        let mut short: Vec<Vec<u8>> = args
-            .take(keep)
-            .map(|arg| {
-                let mut text = arg[..arg.len().min(SLOWLOG_ARG_BYTES_MAX)].to_vec();
-                if arg.len() > SLOWLOG_ARG_BYTES_MAX {
-                    let more = arg.len() - SLOWLOG_ARG_BYTES_MAX;
-                    text.extend_from_slice(format!("... ({more} more bytes)").as_bytes());
-                }
-                text
-            })
-            .collect();
-        if keep < count {
-            short.push(format!("... ({} more arguments)", count - keep).into_bytes());
         }
         let id = self.next_id;
         self.next_id += 1;
@@ -96,7 +120,7 @@ impl CommandLog {
             id,
             time,
             amount,
-            args: short,
+            args,
             addr: addr.to_string(),
             name: name.to_string(),
         });

@@ -4,8 +4,10 @@ use crate::block::WaitFor;
 use crate::connection::{BlockedOn, State, Waiting};
 use crate::hot_keys::Cost;
 use crate::registry::CommandRef;
+use crate::slowlog::ShortArgs;
 use crate::stats::bump;
 use crate::{LogKind, Node, Now, Session, Worker, lock};
+use commands::numbered::name_positions;
 use commands::{CommandError, Flags, KeyFlags, keys_of};
 use resp::Args;
 use std::sync::atomic::Ordering::Relaxed;
@@ -154,10 +156,21 @@ impl Node {
             return;
         }
         let name = lock(&session.info.names).name.clone();
-        let (max, shown) =
-            (kind.max_len(&worker.settings.config), redacted(command, args).into_iter());
+        let (max, shown) = (kind.max_len(&worker.settings.config), self.short_args(command, args));
         let mut log = lock(&self.command_logs[kind as usize]);
         log.add(max, started(worker.now, usec), amount, shown, &session.info.addr, &name);
+    }
+
+    fn short_args(&self, command: CommandRef, args: &Args<'_>) -> ShortArgs {
+        let stored = redacted(command, args);
+        let plain = self.cluster.is_on().then(|| {
+            let mut plain = stored.clone();
+            for at in name_positions(command.spec, args).into_iter().filter(|at| *at < args.len()) {
+                plain[at] = keyspace::split_numbered(plain[at]).1;
+            }
+            plain
+        });
+        ShortArgs::new(&stored, plain.as_deref().filter(|plain| *plain != stored))
     }
 
     /// A line for SLOWLOG: a script's command that took so long and ended now.
@@ -169,7 +182,7 @@ impl Node {
         args: &Args<'_>,
         (usec, now): (u64, Now),
     ) {
-        let (max, shown) = (LogKind::Slow.max_len(config), redacted(command, args).into_iter());
+        let (max, shown) = (LogKind::Slow.max_len(config), self.short_args(command, args));
         lock(&self.command_logs[LogKind::Slow as usize]).add(
             max,
             started(now, usec),

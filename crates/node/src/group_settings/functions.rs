@@ -48,7 +48,13 @@ pub(crate) fn change_functions(
     {
         return run(cx, args);
     }
+    let is_first = std::mem::take(&mut cx.session.own.is_first);
     let old = begin(cx)?;
+    let is_repeated = || answer_repetition(&old, args, &mut Reply::default());
+    if is_first && !shards::lacks_functions(node, &old) && is_repeated() {
+        // It changes nothing, and gets the answer of a single server.
+        return run(cx, args);
+    }
     if is_forwarded(node) {
         let words = [&b"FUNCTION"[..]].into_iter().chain(args.iter().skip(1));
         return forward(cx, args, vec![words.map(<[u8]>::to_vec).collect()], Undo::default());
@@ -73,7 +79,8 @@ pub(crate) fn change_functions(
     after
 }
 
-/// Cluster clients and routers send these commands to every master, so one whose result is already there succeeds.
+/// Cluster clients and routers send these commands to every master, so one whose result is already there succeeds,
+/// unless `ROUTER FIRST` has said that it is no repetition.
 fn answer_repetition(image: &Image, args: &Args<'_>, reply: &mut Reply) -> bool {
     let name_of =
         |code: &[u8]| image.libraries.iter().find(|(_, own)| *own == code).map(|(name, _)| name);

@@ -84,6 +84,11 @@ impl<'a> Call<'a> {
             }
             3 if args.is(1, "database") => self.about_databases(args),
             3 if args.is(1, "id") => self.keep_id(args.at(2)),
+            3 if args.is(1, "age") => {
+                self.session.info.set_age(self.worker.now.mono().0, number(2)?);
+                self.reply.ok();
+                Ok(Next::Continue)
+            }
             3.. if args.is(1, "mark")
                 && (args.is(2, "watch") || (args.is(2, "client") && args.is(3, "kill"))) =>
             {
@@ -94,6 +99,11 @@ impl<'a> Call<'a> {
                 Err(CommandError::new("NOAUTH Authentication required."))
             }
             3 if args.is(1, "own") => self.own(number(2)?),
+            2 if args.is(1, "first") => {
+                self.session.own.is_first = true;
+                self.reply.ok();
+                Ok(Next::Continue)
+            }
             3 if args.is(1, "open") => self.open(number(2)?),
             5 if args.is(1, "resume") => self.resume(number(2)?, number(3)?, number(4)?),
             3 if args.is(1, "inherit") => self.inherit(args.at(2)),

@@ -65,6 +65,10 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         "dbsize" => return Ok(Sweeper::plan(scope, Goal::Size)),
         "randomkey" | "flushdb" => return Ok(without_help(scope, name)),
         "script|kill" | "function|kill" => (to_live(scope, &words), Merge::Kill),
+        // The shards share their functions, and one master answers once all have the change.
+        _ if scope.has_shards && name.starts_with("function|") => {
+            (vec![to_live(scope, &words).swap_remove(0)], Merge::First)
+        }
         "script|exists" => {
             // On other servers the router needs the source too.
             let needs_help = is_pinned && !scope.allows_unconfined_scripts;

@@ -488,7 +488,8 @@ impl EventLoop {
             unix => unix,
         };
         let socket = Socket::new(stream, self.shared.poll.registry(), client::token(index, 0))?;
-        let session = Session::new(self.options.protected_mode && !arrival.is_local);
+        let session =
+            Session::new(self.options.protected_mode && !arrival.is_local).connected(self.cx.now);
         let client = Client::new(self.cx.now, index, arrival.address, socket, session);
         self.insert(client);
         Ok(())

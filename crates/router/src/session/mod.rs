@@ -171,6 +171,7 @@ pub struct Session {
     pace: Pace,
     /// Protected mode applies to this client.
     is_guarded: bool,
+    connected_at: Option<MonoMs>,
     /// Whether nodes ask for a login; `None` before the first has answered.
     nodes_need_login: Option<bool>,
     /// The input holds no whole request.
@@ -222,6 +223,11 @@ pub struct Session {
 impl Session {
     pub fn new(is_guarded: bool) -> Session {
         Session { is_guarded, ..Session::default() }
+    }
+
+    /// The same for a client that has just connected. Nodes are told its age.
+    pub fn connected(self, now: MonoMs) -> Session {
+        Session { connected_at: Some(now), ..self }
     }
 
     /// Does all that is possible now. Returns when to call it again if nothing else happens.

@@ -18,6 +18,9 @@ use resp::Protocol;
 const DENIED: &str = "DENIED The router is running in protected mode and the node needs no password, so only clients on the \
     loopback interface are accepted. Set a password on the nodes, or start the router with --protected-mode no.";
 
+/// A new link tells a Redoubt node the age of a client that is at least so old. The first link of most clients need not.
+const AGE_MS: u64 = 100;
+
 /// What the reply to one of these commands is good for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Setup {
@@ -369,6 +372,12 @@ impl Session {
                 if setup == Setup::Probe {
                     self.nodes_need_login = Some(source::needs_login(cx));
                     self.links[at].needs_no_login = true;
+                }
+            }
+            (Setup::Announce, None) => {
+                let age_ms = self.connected_at.map_or(0, |at| cx.now.since(at));
+                if age_ms >= AGE_MS {
+                    self.links[at].send_setup(Setup::Ignore, &lease::command("AGE", &[age_ms]));
                 }
             }
             (Setup::Tracking, None) if self.identity.resume_tracking(self.state.cache()) => {

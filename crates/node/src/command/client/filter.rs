@@ -121,7 +121,7 @@ impl<'a> Condition<'a> {
                 wanted.iter().all(|letter| flags.as_bytes().contains(letter))
             }
             Condition::Capa(wanted) => wanted.is_empty() || client.capa_redirect.load(Relaxed),
-            Condition::Age(least) => now.saturating_sub(client.created) / 1000 >= least,
+            Condition::Age(least) => client.age_secs(now) >= least,
             Condition::Idle(least) => {
                 now.saturating_sub(client.last_active.load(Relaxed)) / 1000 >= least
             }
