@@ -8,14 +8,32 @@ use crate::wire::{Card, Code, Machine, Vitals, show_id};
 pub(crate) const CLOCK_SECS: u64 = 5;
 const DAY_SECS: u64 = 86_400;
 const CERTIFICATE_SECS: u64 = 14 * DAY_SECS;
+/// For how long after a machine's start DNS may still give its former address, or none.
+const DNS_MS: u64 = 120_000;
+
+/// What to do about machines that cannot be reached. `otherwise` is the advice unless DNS may be the cause.
+fn advice<'a>(
+    view: &View,
+    unreached: impl IntoIterator<Item = &'a Machine>,
+    otherwise: &'static str,
+) -> &'static str {
+    let may_have_moved = |it: &Machine| {
+        it.host.parse::<std::net::IpAddr>().is_err() && view.unix_ms.abs_diff(it.started) < DNS_MS
+    };
+    match unreached.into_iter().any(may_have_moved) {
+        true => "After a start at a new address, this lasts until DNS has caught up.",
+        false => otherwise,
+    }
+}
 
 pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
     let set = view.set(machine.shard());
     let Some(card @ Card { health, .. }) = view.card(machine.id) else {
         let text = match removal(view, machine) {
             _ if view.is_hidden(machine) => format!(
-                "does not answer on port {}, although its data port does. Check the firewall.",
-                machine.sentinel_port
+                "does not answer on port {}, although its data port does. {}",
+                machine.sentinel_port,
+                advice(view, [machine], "Check the firewall.")
             ),
             Some(it) => format!(
                 "does not answer. Start it, or a machine with an empty directory in its place. To go on without one, run {it}."
@@ -212,9 +230,8 @@ fn reaches_nobody(view: &View, machine: &Machine) -> Option<Finding> {
         view.cards().filter(is_alone).nth(1).map(|other| port(&other.me))
     };
     let text = |port| {
-        format!(
-            "cannot reach port {port} of the other machines. Check its firewall and its routes."
-        )
+        let advice = advice(view, view.roster.active(), "Check its firewall and its routes.");
+        format!("cannot reach port {port} of the other machines. {advice}")
     };
     let bus_misses = |card: &Card| card.health.shards.as_ref().map_or(0, |it| it.cut_off.len());
     if bus_misses(view.card(machine.id)?) > 1
@@ -241,8 +258,9 @@ fn ports(view: &View, machine: &Machine) -> Option<Finding> {
         [machine.data_port, machine.sentinel_port].into_iter().filter_map(describe).collect();
     let text = || {
         format!(
-            "cannot be reached {}. Check the firewall, and its `bind` and `announce`.",
-            cuts.join(", nor ")
+            "cannot be reached {}. {}",
+            cuts.join(", nor "),
+            advice(view, [machine], "Check the firewall, and its `bind` and `announce`.")
         )
     };
     (!cuts.is_empty()).then(|| Finding::warning(Code::Port, &text()))
@@ -258,7 +276,8 @@ fn bus(view: &View, machine: &Machine) -> Option<Finding> {
     );
     let text = || {
         format!(
-            "cannot be reached on port {port}, the cluster bus, from {count} of the machines. Check the firewall."
+            "cannot be reached on port {port}, the cluster bus, from {count} of the machines. {}",
+            advice(view, [machine], "Check the firewall.")
         )
     };
     (count > 0).then(|| Finding::failure(Code::Partition, &text()))

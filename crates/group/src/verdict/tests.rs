@@ -137,6 +137,26 @@ fn a_closed_port_warns_until_it_leaves_no_successor() {
 }
 
 #[test]
+fn the_firewall_is_not_blamed_while_dns_may_have_an_old_address() {
+    for (host, started_ms_ago, cause) in
+        [("pod-2", 5000, "DNS"), ("pod-2", 200_000, "firewall"), ("10.0.0.2", 5000, "firewall")]
+    {
+        let mut group = check("ok port 2", |it| {
+            (0..2).for_each(|id| it.vitals(id).silent_ports = [(2, 6380)].into())
+        });
+        let machine = group.roster.machines.get_mut(&2).unwrap();
+        (machine.host, machine.started) = (host.into(), 1_000_000 - started_ms_ago);
+        let mut view = group.view();
+        view.unix_ms = 1_000_000;
+        let said = format!("{:?}", machine::findings(&view, &group.roster.machines[&2]));
+        assert!(
+            said.contains(cause) && said.contains("DNS") != said.contains("firewall"),
+            "{said}"
+        );
+    }
+}
+
+#[test]
 fn a_confirmation_covers_no_later_loss() {
     let mut group = check("ok possible-loss", |it| it.vitals(0).loss = Some([7, 3]));
     group.roster.merge(&Roster { confirmed_loss: Some([7, 3]), ..Roster::default() });
