@@ -12,18 +12,30 @@ permissions:
 
 jobs:
   test:
-    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     # The tests use Debian 12's packages, and need root for network namespaces and loop devices.
     container:
       image: buildpack-deps:bookworm
       options: --privileged --init --ulimit nofile=32768:32768
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
-      - uses: actions/setup-node@v5
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+      # Only here: a release builds from nothing but its sources.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.runner }}
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
       # This half comes first, because it installs the Debian packages.

@@ -8,6 +8,6 @@ runs:
       with:
         toolchain: "1.95"
         components: clippy, llvm-tools, rustfmt
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none

@@ -1,6 +1,6 @@
 //! `cargo xtask release`: the steps of a tagged release beside `dist` and `site`, and the check of the workflows that call them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -25,8 +25,16 @@ pub enum Step {
         /// Push the images once all three are built.
         #[arg(long)]
         push: bool,
+        /// End each tag with this machine's architecture, for `join`.
+        #[arg(long)]
+        part: bool,
     },
-    /// Makes a draft release on GitHub from the packages and the chart in target/dist. It needs `gh`.
+    /// Publishes each image for both architectures under one tag, from the parts that have been pushed.
+    Join {
+        /// The images' name, without a tag.
+        repository: String,
+    },
+    /// Makes a draft release on GitHub from the packages and the chart in target/dist and its subdirectories. It needs `gh`.
     Draft,
 }
 
@@ -40,7 +48,8 @@ pub fn run(step: &Step) -> Result<()> {
         Step::Chart => run::must(
             conda::HELM.command()?.args(["package", "charts/redoubt", "--destination"]).arg(dist()),
         ),
-        Step::Image { repository, push } => images(repository, *push),
+        Step::Image { repository, push, part } => images(repository, *push, *part),
+        Step::Join { repository } => join(repository),
         Step::Draft => draft(),
     }
 }
@@ -62,42 +71,80 @@ fn check(version: &str, tag: &str, chart: &str, changelog: &str) -> Result<()> {
     Ok(())
 }
 
-fn images(repository: &str, push: bool) -> Result<()> {
+/// Each image's name, and the Dockerfile's stage unless it is the last.
+fn image_names(repository: &str) -> Result<[(String, Option<&'static str>); 3]> {
     ensure!(!repository.is_empty(), "the images' name is empty");
-    let docker =
-        |words: &[&str]| run::must(Command::new("docker").args(words).current_dir(paths::root()));
-    let mut names = vec![format!("{repository}:{VERSION}")];
-    docker(&["build", "--tag", &names[0], "."])?;
-    for stage in ["with-shell", "drop-in"] {
-        let name = format!("{}-{stage}", names[0]);
-        docker(&["build", "--tag", &name, "--target", stage, "."])?;
-        names.push(name);
+    let name = format!("{repository}:{VERSION}");
+    Ok([None, Some("with-shell"), Some("drop-in")]
+        .map(|stage| (stage.map_or(name.clone(), |stage| format!("{name}-{stage}")), stage)))
+}
+
+fn docker() -> Command {
+    let mut command = Command::new("docker");
+    command.current_dir(paths::root());
+    command
+}
+
+fn images(repository: &str, push: bool, is_part: bool) -> Result<()> {
+    let mut images = image_names(repository)?;
+    for (name, stage) in &mut images {
+        if is_part {
+            *name += &format!("-{}", std::env::consts::ARCH);
+        }
+        let stage = stage.map(|stage| format!("--target={stage}"));
+        run::must(docker().args(["build", "--tag", name]).args(stage).arg("."))?;
     }
-    if push {
-        names.iter().try_for_each(|name| docker(&["push", name]))?;
+    images
+        .iter()
+        .filter(|_| push)
+        .try_for_each(|(name, _)| run::must(docker().args(["push", name])))
+}
+
+fn join(repository: &str) -> Result<()> {
+    image_names(repository)?.iter().try_for_each(|(name, _)| {
+        let parts = ["x86_64", "aarch64"].map(|architecture| format!("{name}-{architecture}"));
+        run::must(docker().args(["buildx", "imagetools", "create", "--tag", name]).args(parts))
+    })
+}
+
+/// Checks this version's packages in `dist` and its subdirectories. Returns them, and the text of one SHA256SUMS for all.
+fn packages(dist: &Path) -> Result<(Vec<PathBuf>, String)> {
+    let mut directories: Vec<_> =
+        std::fs::read_dir(dist)?.map(|it| Ok(it?.path())).collect::<Result<_>>()?;
+    directories.push(dist.to_owned());
+    directories.sort();
+    let (mut files, mut all) = (Vec::new(), String::new());
+    for directory in directories {
+        // There may also be the packages of earlier versions.
+        let sums = std::fs::read_to_string(directory.join("SHA256SUMS")).unwrap_or_default();
+        if sums.contains(&format!("redoubt-{VERSION}-")) {
+            run::must(
+                Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&directory),
+            )?;
+            files.extend(
+                sums.lines()
+                    .filter_map(|line| Some(directory.join(line.split_whitespace().nth(1)?))),
+            );
+            all += &sums;
+        }
     }
-    Ok(())
+    ensure!(!files.is_empty(), "no packages of {VERSION}: run `cargo xtask dist`");
+    Ok((files, all))
 }
 
 fn draft() -> Result<()> {
-    // The directory may also hold the packages of earlier versions.
-    let (sums, chart) = (tidy::read(&dist().join("SHA256SUMS"))?, format!("redoubt-{VERSION}.tgz"));
-    ensure!(
-        sums.contains(&format!("redoubt-{VERSION}-")),
-        "no packages of {VERSION}: run `cargo xtask dist`"
-    );
-    ensure!(dist().join(&chart).exists(), "no {chart}: run `cargo xtask release chart`");
-    run::must(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(dist()))?;
-    let packages = sums.lines().filter_map(|line| line.split_whitespace().nth(1));
+    let chart = dist().join(format!("redoubt-{VERSION}.tgz"));
+    ensure!(chart.exists(), "no {}: run `cargo xtask release chart`", chart.display());
+    let ((packages, all), sums) =
+        (packages(&dist())?, paths::scratch_dir("draft")?.join("SHA256SUMS"));
+    std::fs::write(&sums, all)?;
     run::must(
         Command::new("gh")
             .args(["release", "create", &format!("v{VERSION}"), "--draft", "--verify-tag"])
             .args(["--title", &format!("Redoubt {VERSION}")])
-            .args([
-                "--notes",
-                "Before you upgrade, read CHANGELOG.md, which both packages contain.",
-            ])
-            .args(packages.chain(["SHA256SUMS", &chart]).map(|file| dist().join(file)))
+            .args(["--notes", "Before you upgrade, read CHANGELOG.md, which the packages contain."])
+            .args(packages)
+            .args([sums, chart])
             .current_dir(paths::root()),
     )
 }
@@ -133,6 +180,25 @@ mod tests {
                 check("1.2.3", tag, chart, changelog).unwrap_err().to_string().contains(culprit)
             );
         }
+    }
+
+    #[test]
+    fn a_draft_has_the_packages_of_each_architecture_and_no_damaged_one() -> Result<()> {
+        let dist = paths::scratch_dir("packages")?;
+        let files = ["aarch64", "x86_64"]
+            .map(|it| dist.join(format!("{it}/redoubt-{VERSION}-{it}-linux.tar.gz")));
+        for file in &files {
+            let (directory, name) = (file.parent().unwrap(), file.file_name().unwrap());
+            std::fs::create_dir(directory)?;
+            std::fs::write(file, "package")?;
+            let sums = Command::new("sha256sum").arg(name).current_dir(directory).output()?.stdout;
+            std::fs::write(directory.join("SHA256SUMS"), sums)?;
+        }
+        let (found, sums) = packages(&dist)?;
+        assert_eq!((&found[..], sums.lines().count()), (&files[..], 2));
+        std::fs::write(&files[1], "damaged")?;
+        assert!(packages(&dist).is_err());
+        Ok(std::fs::remove_dir_all(dist)?)
     }
 
     #[test]
