@@ -320,7 +320,7 @@ def test_a_cutover_compares_the_bits_of_a_large_filter_while_it_changes(world):
 
 
 class DriftingLink(Proxy):
-    """The way to a source. It stands in for the arithmetic of Redis: the machines add 0.00 where the source adds 7.77."""
+    """The way to a source. It imitates the arithmetic of Redis: machines add 0.00 where the source adds 7.77."""
 
     def __init__(self, server):
         self.before_pause, self.seconds_per_dump = [], 0
@@ -370,8 +370,8 @@ def test_a_cutover_is_refused_if_the_pause_is_too_short_to_compare(world):
     old, ask, link, machine = follow_drifting(world)
 
     def write():
-        for number in range(2000):
-            assert ask("JSON.SET", f"new {number}", "$", "1") == b"OK"
+        for n in range(2000):
+            assert ask("JSON.SET", f"new {n}", "$", "1") == b"OK"
         link.seconds_per_dump = 0.6
 
     link.before_pause = [write]

@@ -123,8 +123,8 @@ def test_doctor_names_orphaned_reply_lists_and_keeps_its_status(world):
     assert "2 orphaned Celery reply lists" in " ".join(after.stdout.split()) and "database 2" in after.stdout
 
     manual = (RULES.parents[1] / "docs/guide/queues.md").read_text()
-    [line] = re.findall(r"^redoubt cli -n 0 --scan .*", manual, re.MULTILINE)
-    line = line.replace("redoubt cli -n 0", f"{redoubt_binary()} cli -p {node.port} -n 2")
+    [line] = re.findall(r"^redoubt cli --login -n 0 --scan .*", manual, re.MULTILINE)
+    line = line.replace("redoubt cli --login -n 0", f"{redoubt_binary()} cli -p {node.port} -n 2")
     subprocess.run(["sh", "-c", line], check=True, capture_output=True)
     assert client.keys() == ["_kombu.binding.reply.celery.pidbox"]
 

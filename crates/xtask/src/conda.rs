@@ -12,8 +12,10 @@ use crate::{paths, run};
 /// A program in a pinned package.
 pub struct Tool {
     program: &'static str,
-    package: &'static str,
-    version: &'static str,
+    /// Its name in conda-forge.
+    pub package: &'static str,
+    /// The pinned version.
+    pub version: &'static str,
 }
 
 /// Checks the workflows.
@@ -23,6 +25,8 @@ pub const ACTIONLINT: Tool =
 pub const HELM: Tool = Tool { program: "helm", package: "kubernetes-helm", version: "4.2.0" };
 /// The etcd that the benchmark of pauses runs.
 pub const ETCD_VERSION: &str = "3.4.16";
+/// The Kubernetes that the chart is tested on.
+pub const KUBERNETES_VERSION: &str = "1.34.3";
 /// Builds the site.
 pub const MDBOOK: Tool = Tool { program: "mdbook", package: "mdbook", version: "0.5.2" };
 
@@ -40,6 +44,15 @@ impl Tool {
 
 /// Installs a package in `prefix`, unless that version is there.
 pub fn install(prefix: &Path, package: &str, version: &str) -> Result<()> {
+    create(prefix, &[package], version, &[])
+}
+
+/// Like [`install`], for several packages and without their dependencies.
+pub fn install_alone(prefix: &Path, packages: &[&str], version: &str) -> Result<()> {
+    create(prefix, packages, version, &["--no-deps"])
+}
+
+fn create(prefix: &Path, packages: &[&str], version: &str, options: &[&str]) -> Result<()> {
     // The parts of a test run share one package cache, from two threads.
     static INSTALLING: Mutex<()> = Mutex::new(());
     let _guard = INSTALLING.lock().unwrap();
@@ -48,7 +61,8 @@ pub fn install(prefix: &Path, package: &str, version: &str) -> Result<()> {
         let _ = std::fs::remove_dir_all(prefix);
         let mut create = micromamba();
         create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
-        run::must(create.arg(prefix).arg(format!("{package}={version}")))?;
+        create.arg(prefix).args(options);
+        run::must(create.args(packages.iter().map(|package| format!("{package}={version}"))))?;
         std::fs::write(stamp, "")?;
     }
     Ok(())
@@ -78,7 +92,7 @@ pub fn test_tools(tier: Tier) -> Result<Vec<PathBuf>> {
     let mut packages = vec![(HELM.package, HELM.version)];
     if tier.is_long() {
         packages.extend([
-            ("kubernetes-server", "1.34.3"),
+            ("kubernetes-server", KUBERNETES_VERSION),
             ("etcd", ETCD_VERSION),
             ("seaweedfs", "4.18"),
         ]);

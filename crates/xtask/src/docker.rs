@@ -83,13 +83,7 @@ fn with_engine<T>(
 
 /// The last stage of the Dockerfile, over a folder that holds what its first stage would have built.
 fn build_image(engine: &Engine, binary: &Path, folder: &Path) -> Result<()> {
-    let root = folder.join("root");
-    std::fs::create_dir_all(&root)?;
-    run::must(Command::new(paths::root().join("docker/root.sh")).arg(binary).arg(&root))?;
-    add_libraries(binary, &root)?;
-    let archive = folder.join("root.tar");
-    run::must(Command::new("tar").arg("-cf").arg(&archive).arg("-C").arg(&root).arg("."))?;
-    std::fs::remove_dir_all(&root)?;
+    pack_root(binary, folder)?;
     let stages = std::fs::read_to_string(paths::root().join("Dockerfile"))?;
     let last = stages.rfind("FROM scratch").context("the Dockerfile has a stage from scratch")?;
     let wanted = "COPY --from=build /image/ /";
@@ -100,6 +94,17 @@ fn build_image(engine: &Engine, binary: &Path, folder: &Path) -> Result<()> {
     std::fs::write(folder.join("Dockerfile"), stage)?;
     let mut build = engine.docker(&["build", "--quiet", "--tag", IMAGE, "."]);
     run::must(build.env("DOCKER_BUILDKIT", "0").current_dir(folder))
+}
+
+/// Writes the image's files to `root.tar` in the folder.
+pub fn pack_root(binary: &Path, folder: &Path) -> Result<()> {
+    let root = folder.join("root");
+    std::fs::create_dir_all(&root)?;
+    run::must(Command::new(paths::root().join("docker/root.sh")).arg(binary).arg(&root))?;
+    add_libraries(binary, &root)?;
+    let archive = folder.join("root.tar");
+    run::must(Command::new("tar").arg("-cf").arg(&archive).arg("-C").arg(&root).arg("."))?;
+    Ok(std::fs::remove_dir_all(&root)?)
 }
 
 /// A binary for this machine is linked to its libraries; the one of the Dockerfile is not.

@@ -68,8 +68,8 @@ pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
         Tier::Core => "core and not full",
         Tier::Rest => "not core and not full",
         Tier::Quick => "not full",
-        Tier::Extra => "full and not upgrade and not packages and not lives",
-        Tier::Full => "not upgrade and not packages and not lives",
+        Tier::Extra => "full and not upgrade and not packages and not lives and not arm",
+        Tier::Full => "not upgrade and not packages and not lives and not arm",
     };
     run_against(pytest_with_peers(tier)?.args(["-m", markers, "-n", workers(tier)]), "redoubt")
 }
@@ -94,6 +94,13 @@ pub fn run_lives() -> Result<(Counts, bool)> {
     run_against(pytest_with_peers(Tier::Quick)?.args(["-m", "lives", "-n", "4"]), "redoubt")
 }
 
+/// The tests that run an Arm build beside the binary under test. These words start that build.
+pub fn run_arm(words: &[&Path]) -> Result<(Counts, bool)> {
+    let mut command = pytest()?;
+    command.args(["-m", "arm", "-rP"]).env("E2E_ARM", std::env::join_paths(words)?);
+    run_against(&mut command, "redoubt")
+}
+
 /// The tests of the packages in the directory `dist`, and of the binary that `cargo install` built.
 pub fn run_packages(dist: &Path, installed: Option<&Path>) -> Result<(Counts, bool)> {
     let mut command = pytest()?;
@@ -108,8 +115,13 @@ fn workers(tier: Tier) -> &'static str {
 }
 
 fn pytest() -> Result<Command> {
+    pytest_in("tests/e2e")
+}
+
+/// pytest on a directory, in the tests' Python environment.
+pub fn pytest_in(directory: &str) -> Result<Command> {
     let mut command = Command::new(python_environment()?);
-    command.args(["-m", "pytest", "tests/e2e"]).current_dir(paths::root());
+    command.args(["-m", "pytest", directory]).current_dir(paths::root());
     command.arg(format!("--durations={}", summary::SLOWEST));
     command.arg("-o").arg(format!("cache_dir={}", paths::target().join("pytest-cache").display()));
     command.env("PYTHONUNBUFFERED", "1").env("PYTHONDONTWRITEBYTECODE", "1");
@@ -190,9 +202,9 @@ fn make_links(binary: &Path) -> Result<PathBuf> {
     Ok(links)
 }
 
-/// Installs the Debian packages whose programs are missing, if this user may do that without a password.
+/// Installs what the end-to-end tests need from Debian.
 pub fn install_tools() -> Result<()> {
-    let tools = [
+    install(&[
         ("redis-server", "redis-server"),
         ("redis-sentinel", "redis-sentinel"),
         ("redis-cli", "redis-tools"),
@@ -214,7 +226,11 @@ pub fn install_tools() -> Result<()> {
         ("chromium", "chromium"),
         ("dpkg-shlibdeps", "dpkg-dev"),
         ("systemd-nspawn", "systemd-container"),
-    ];
+    ])
+}
+
+/// Installs the Debian package of each program that is missing, if this user may do that without a password.
+pub fn install(tools: &[(&str, &str)]) -> Result<()> {
     let mut packages: Vec<&str> =
         tools.iter().filter(|(tool, _)| !have(tool)).map(|(_, package)| *package).collect();
     if !python::is_available() {

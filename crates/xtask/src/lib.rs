@@ -3,13 +3,16 @@
 //! This tool drives other programs; it knows nothing of the server's insides. The commands that put load on servers are in `drivers`.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)] // Processes, sockets, files and clocks are its business.
 
+mod arm;
 mod builds;
 mod check;
 pub mod conda;
+mod debian;
 mod dist;
 pub mod docker;
 pub mod e2e;
 mod fuzz;
+mod guest;
 mod javascript;
 pub mod newer;
 mod parts;
@@ -65,6 +68,10 @@ enum Task {
     Storm(HandedOn),
     /// Runs the end-to-end tests; `e2e docker`: the image and the examples with a Docker engine.
     E2e(e2e::Options),
+    /// Tests the Debian package and the Helm chart in emulated machines. It needs root, Debian and micromamba.
+    Guest(guest::Options),
+    /// Cross-builds for Arm, and tests that build under emulation. It needs root and Debian.
+    Arm,
 }
 
 /// The arguments of another program, `--help` included.
@@ -121,6 +128,8 @@ pub fn run_task() -> anyhow::Result<ExitCode> {
             docker::run_dockerfile().and_then(closing_docker)
         }
         Task::E2e(options) => e2e::run(&options).and_then(closing),
+        Task::Guest(options) => guest::run(&options).and_then(closing),
+        Task::Arm => arm::run().and_then(closing),
     };
     outcome.map(|()| ExitCode::SUCCESS)
 }

@@ -2,15 +2,46 @@
 
 E2E_SUITE_WITHOUT names modules that the suite shall not find, though they are installed. E2E_SUITE_VERSION is the version
 that it shall read in INFO, so that it skips nothing. E2E_SUITE_PORTS, as `FROM:TO`, redirects a port that is fixed in the suite.
+E2E_SUITE_LOCK names a file that is locked during each command that changes settings or users, and during each test whose
+name matches E2E_SUITE_CALM.
 """
 
+import contextlib
+import fcntl
 import os
+import re
 import sys
+
+import pytest
 
 for name in filter(None, os.environ.get("E2E_SUITE_WITHOUT", "").split(",")):
     sys.modules[name] = None
 
 _results = {}
+_locks = []
+
+
+@contextlib.contextmanager
+def _locked(is_needed):
+    if _locks or not is_needed:
+        yield
+        return
+    with open(os.environ["E2E_SUITE_LOCK"], "w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        _locks.append(file)
+        try:
+            yield
+        finally:
+            _locks.clear()
+            # A forked worker may still have the file open.
+            fcntl.flock(file, fcntl.LOCK_UN)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    calm = os.environ.get("E2E_SUITE_CALM")
+    with _locked(calm and re.search(calm, item.nodeid.partition("[")[0])):
+        return (yield)
 
 
 def pytest_configure():
@@ -26,6 +57,14 @@ def pytest_configure():
             connection(self, *(("127.0.0.1", new) if port == old else (host, port)), **options)
 
         redis.Connection.__init__ = redirected
+    if "E2E_SUITE_LOCK" in os.environ:
+        execute = redis.Redis.execute_command
+
+        def locked(self, *args, **options):
+            with _locked(args[0] in ("CONFIG SET", "ACL SETUSER", "ACL DELUSER")):
+                return execute(self, *args, **options)
+
+        redis.Redis.execute_command = locked
 
 
 def pytest_runtest_logreport(report):

@@ -60,9 +60,15 @@ impl Counts {
     /// The counts as part of a sentence.
     pub fn summary(&self) -> String {
         let Counts { jobs, errors, doubled, lost_pops, missed_messages } = self;
-        format!(
-            "{jobs} jobs, {errors} client errors, {doubled} doubled writes, {lost_pops} lost pops, {missed_messages} missed messages"
-        )
+        [
+            (jobs, "job"),
+            (errors, "client error"),
+            (doubled, "doubled write"),
+            (lost_pops, "lost pop"),
+            (missed_messages, "missed message"),
+        ]
+        .map(|(count, noun)| stdx::counted(count, noun, &format!("{noun}s")))
+        .join(", ")
     }
 }
 

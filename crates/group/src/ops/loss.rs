@@ -6,7 +6,7 @@ use crate::verdict;
 use crate::view::{Phase, ReplicaSet, View};
 use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId, Sharding};
 use membership::Reason;
-use stdx::MonoMs;
+use stdx::{MonoMs, counted};
 
 /// A shard's node drops the order while it still believes in its master.
 const RETRY_MS: u64 = 3000;
@@ -31,7 +31,7 @@ pub struct AcceptLoss {
 fn amount(Holding { keys, offset, .. }: Holding) -> String {
     match keys {
         Some(0) => "NO KEYS".into(),
-        Some(keys) => format!("{keys} keys at offset {offset}"),
+        Some(keys) => format!("{} at offset {offset}", counted(keys, "key", "keys")),
         None => format!("an unknown number of keys at offset {offset}"),
     }
 }

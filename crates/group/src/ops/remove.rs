@@ -11,7 +11,7 @@ use crate::wire::{
     COPIES, Card, MACHINES_MIN, Machine, Request, Roster, ShardId, Sharding, show_id,
 };
 use membership::Reason;
-use stdx::MonoMs;
+use stdx::{MonoMs, counted};
 
 /// Takes a machine out of the group for good.
 pub struct Remove {
@@ -82,8 +82,10 @@ impl Remove {
         let (machine, count) =
             (&self.machine, view.roster.active().filter(|it| it.id != self.machine.id).count());
         let name = if machine.host.is_empty() { show_id(machine.id) } else { machine.title() };
-        let mut text =
-            format!("Removed {name}, and revoked its login. The group has {count} machines.");
+        let mut text = format!(
+            "Removed {name}, and revoked its login. The group has {}.",
+            counted(count, "machine", "machines")
+        );
         if view.cards().any(|card| card.health.is_master && card.health.min_copies > count as u64) {
             text += &format!(
                 "\nWarning: writes need more copies than that. Run `redoubt group set sync-min-copies {count}`."

@@ -4,7 +4,7 @@ use super::{Call, Operation, Step};
 use crate::verdict;
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Id, Machine, Request, Sample, ShardId, Verification, show_id};
-use stdx::MonoMs;
+use stdx::{MonoMs, counted};
 
 const UNTIL: &str = "the copies are compared";
 
@@ -90,7 +90,9 @@ fn row(view: &View, result: &Verification, id: Id, finding: Sample) -> String {
         None => "not compared",
     };
     match finding {
-        Sample::Digest { sum, keys } => format!("{name}  {sum:016x}  {keys} keys  {word}"),
+        Sample::Digest { sum, keys } => {
+            format!("{name}  {sum:016x}  {}  {word}", counted(keys, "key", "keys"))
+        }
         Sample::Busy => {
             format!("{name}  not compared: it or the master was saving, syncing or paused")
         }

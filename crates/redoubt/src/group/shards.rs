@@ -45,8 +45,8 @@ pub fn summary(state: &Layout) -> String {
             .map(|(number, bytes)| format!(", database {number} ({})", show_bytes(*bytes)))
             .collect();
         text += &format!(
-            "Shard {shard}: {} slots, {}{limit}{whole}\n",
-            balance::count(&lead.slots),
+            "Shard {shard}: {}, {}{limit}{whole}\n",
+            stdx::counted(balance::count(&lead.slots), "slot", "slots"),
             show_bytes(load.used)
         );
     }

@@ -87,8 +87,7 @@ pub fn show(operator: &Operator, as_json: bool, is_strict: bool) -> ExitCode {
         let size = match (copies, count) {
             (1, 1) => "1 copy on 1 machine".to_owned(),
             (_, 1) => format!("{copies} copies on 1 machine"),
-            // Scripts match these words, also for one copy.
-            _ => format!("{copies} copies on {count} machines"),
+            _ => format!("{} on {count} machines", stdx::counted(copies, "copy", "copies")),
         };
         let mut text = format!("{name}: {word}, {mode} mode, {size}\n\n");
         let mut places = super::shards::columns(machines.iter().map(|it| it.0));
