@@ -37,7 +37,7 @@ OTHER_BACKENDS = [f"--ignore=t/integration/test_{name}backend.py" for name in ("
 REDIS_PY = ["commands", "function", "hash", "keyspace_notifications", "lock", "pipeline", "pubsub", "scripting"]
 SUITES = {
     "celery": Suite(
-        "E2E_CELERY", ["-p", "celery.contrib.pytest", "t/integration", *OTHER_BACKENDS], 1,
+        "E2E_CELERY", ["-p", "celery.contrib.pytest", "t/integration", *OTHER_BACKENDS], 392,
         variables={"TEST_BROKER": "redis://"},
     ),
     "kombu": Suite(
