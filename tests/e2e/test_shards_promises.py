@@ -82,9 +82,9 @@ def test_a_kill_on_any_shard_ends_a_client_but_an_idle_timeout_on_one_does_not(w
 
     busy = connect(shards.machines[1], "CLIENT SETNAME busy", *visits)
     busy.send(encode("BLPOP", "q", 0))
-    wait_until(lambda: int(links("busy")[0]["age"]) > 2, "the link to the first shard has been idle")
+    wait_until(lambda: int(links("busy")[0]["idle"]) > 2, "the link to the first shard has been idle")
     assert shards.client().config_set("timeout", 2)
-    wait_until(lambda: any(int(it["age"]) <= 2 for it in links("busy")), "the router has asked why that link ended")
+    wait_until(lambda: any(int(it["idle"]) <= 2 for it in links("busy")), "the router has asked why that link ended")
     assert shards.client().config_set("timeout", 0) and shards.client(shards.databases()[1][-1]).rpush("q", "x")
     assert busy.read() == [b"q", b"x"]
 
