@@ -154,7 +154,9 @@ def test_many_short_elements_count_with_their_overhead(world):
     assert cap.kills() == 0
 
 
-def test_a_message_to_many_subscribers_costs_only_their_connections(world):
+@pytest.mark.parametrize("attempt", range(5))
+def test_a_message_to_many_subscribers_costs_only_their_connections(world, attempt):
+    """Two workers copy the message at once, and which of them loses the CPU varies."""
     node, cap = capped(world, 64, "appendonly yes", "appendfsync always")
     client, listeners = node.raw(), [node.raw() for _ in range(100)]
     for listener in listeners:

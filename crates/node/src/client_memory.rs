@@ -123,9 +123,11 @@ impl Node {
     }
 
     /// Ends the largest connections until all of them together are within their limit.
-    pub fn evict_clients(&self) {
-        // Whoever is at it already will see this one, too.
-        let Ok(_round) = self.client_memory.evicting.try_lock() else { return };
+    ///
+    /// The calling `worker` frees its own connections before it takes more memory, whereas another may be off the CPU. So among
+    /// equals its own go first, and it waits for another's round instead of relying on that.
+    pub fn evict_clients(&self, worker: Option<usize>) {
+        let _round = lock(&self.client_memory.evicting);
         let (mut limit, is_configured) = self.client_limit();
         if !is_configured {
             // The memory of connections that were evicted before is about to be free.
@@ -143,8 +145,10 @@ impl Node {
             .map(|client| (client.accounted.load(Relaxed), client))
             .filter(|(bytes, _)| *bytes >= least)
             .collect();
-        // The one that came last goes first among equals.
-        largest.sort_by_key(|(bytes, client)| std::cmp::Reverse((*bytes, client.id)));
+        // Otherwise the one that came last goes first. A connection can change its worker meanwhile, so each key is read once.
+        largest.sort_by_cached_key(|(bytes, client)| {
+            std::cmp::Reverse((*bytes, Some(client.worker()) == worker, client.id))
+        });
         let now = self.host.now().mono().0;
         for (_, client) in largest {
             if self.client_memory_total() <= limit {

@@ -300,7 +300,7 @@ impl Node {
             // Who has set an address sees it in the next reply.
             self.cluster_settings_changed();
         }
-        self.evict_clients();
+        self.evict_clients(None);
         if names.iter().any(|name| matches!(*name, "appendonly" | "appendfsync")) {
             self.set_file_gate();
         }

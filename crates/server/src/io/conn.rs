@@ -146,7 +146,7 @@ impl Conn {
     #[inline]
     pub fn hold_to_limit(&mut self, node: &Node) {
         if self.account(node) {
-            node.evict_clients();
+            node.evict_clients(Some(self.session.info.worker()));
         }
     }
 

@@ -114,7 +114,7 @@ impl EventLoop {
         }
         close.into_iter().for_each(|at| self.close(at));
         if self.shared.node.clients_are_too_much() {
-            self.shared.node.evict_clients();
+            self.shared.node.evict_clients(None);
         }
         self.balance();
         self.tend_trunks();
