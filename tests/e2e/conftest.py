@@ -12,6 +12,8 @@ import machine
 SEQUENTIAL = ("test_cluster_tools.py", "test_slot_moves.py")
 # Each of these may run nine machines or more. Three at once starve two cores, so they take turns.
 SHARDED_LIVES = "test_a_long_life[shards-"
+# These wait for half an hour, so a run would end late unless they start first.
+LONGEST = "test_the_suite_passes_through_failovers[celery-"
 
 
 class Scheduler(LoadScopeScheduling):
@@ -46,7 +48,7 @@ def schedule(item):
     Files are interleaved, so that tests that compute run beside tests that wait. The full tier's tests, which include
     all long ones, start first.
     """
-    if item.path.name in SEQUENTIAL:
+    if item.path.name in SEQUENTIAL or LONGEST in item.name:
         return 0, item.path.name
     return 1 if item.get_closest_marker("full") else 2, zlib.crc32(item.nodeid.encode())
 
