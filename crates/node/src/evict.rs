@@ -224,6 +224,10 @@ impl Node {
     /// (True if a command that needs memory may run; true if there is more to be evicted.)
     fn make_room(&self, settings: &Settings, now: UnixMs) -> (bool, bool) {
         let config = &settings.config;
+        // No key goes for a client that is about to be evicted, even if this thread sees the new limits first.
+        if (1..self.client_memory_total()).contains(&settings.client_memory_max) {
+            self.evict_clients(None);
+        }
         let mut excess = self.excess(settings);
         if excess > 0 && self.fit_backlog(settings) {
             excess = self.excess(settings);
