@@ -120,6 +120,8 @@ def test_the_pages_show_queues_and_keep_names_as_text(world, page):
     master.cmd("ACL", "SETUSER", MARKUP, "on", ">hunter2", "~shop:*", "+@read")
     replica.cmd("CONFIG", "SET", "maxmemory", "1gb")
     page.get_by_role("link", name="Settings").click()
+    # Until the new page is drawn, rows of the old one have that name too.
+    expect(page.locator('[data-key="Largest keys"]')).to_have_count(0)
     expect(page.get_by_role("row", name=MARKUP)).to_contain_text(f"(1 password) on {address(master)}")
     expect(page.get_by_role("row", name="maxmemory differs")).to_contain_text(f"1073741824 on {address(replica)}")
     assert page.locator("main img").count() == 0 and "#" not in page.inner_text('[data-key="Users"]')

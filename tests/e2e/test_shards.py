@@ -107,7 +107,8 @@ def test_spares_and_empty_machines_take_places_by_zone(world):
     other = shards.add("z2")
     shards.settle()
     wait_until(lambda: request(http, "/readyz").status == 200, "the spare is ready", SETTLE)
-    assert "BROKEN" not in tool("doctor", other.address, code=None)
+    # A spare routes clients before its own data node has a sync record.
+    wait_until(lambda: "BROKEN" not in tool("doctor", other.address, code=None), "doctor finds no fault", SETTLE)
 
     members[1].kill9()
     assert set(shards.members(1)) == {members[0], same, members[2]}

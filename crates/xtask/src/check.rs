@@ -9,7 +9,7 @@
 //! | downloads, then the end-to-end tests | the product; then, at the lowest priority, lints and the other builds |
 //! | rolling upgrades, containers, packages | unit tests, simulator, differential test, storm |
 //!
-//! The full tier ends with the long lives, which would starve other tests, and the profile-guided build and its tests.
+//! The full tier ends with the long lives and the libraries' suites, which would starve other tests, and the profile-guided build and its tests.
 
 use std::process::ExitCode;
 use std::sync::{Mutex, mpsc};
@@ -143,7 +143,8 @@ pub fn test(options: &Options) -> Result<ExitCode> {
             }
         },
         move || {
-            let needs_product = any(&[E2e, Diff, Storm, Upgrade, Packages, Containers, Lives]);
+            let needs_product =
+                any(&[E2e, Diff, Storm, Upgrade, Packages, Containers, Lives, Suites]);
             if needs_product && !steps.prepare("build", || parts::build_product(tier)) {
                 return;
             }
@@ -171,7 +172,7 @@ pub fn test(options: &Options) -> Result<ExitCode> {
     );
     if is_built {
         side_by_side(|| run(&[Upgrade, Containers, Packages]), || run(&[Unit, Sim, Diff, Storm]));
-        run(&[Lives, Profiled]);
+        run(&[Lives, Suites, Profiled]);
     }
     if !tier.is_long() && std::env::var("CI").is_ok_and(|value| value == "true" || value == "1") {
         tally.prepare("expected skips", summary::check_skips);

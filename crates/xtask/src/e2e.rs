@@ -62,14 +62,15 @@ pub fn run(options: &Options) -> Result<(Counts, bool)> {
     run_against(command.args(&options.pytest), &options.against)
 }
 
-/// The tests of a tier, except the rolling upgrades and those of the packages.
+/// The tests of a tier, except those that have a part or a command of their own.
 pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
+    let apart = "upgrade or packages or lives or suites or arm";
     let markers = match tier {
         Tier::Core => "core and not full",
         Tier::Rest => "not core and not full",
         Tier::Quick => "not full",
-        Tier::Extra => "full and not upgrade and not packages and not lives and not arm",
-        Tier::Full => "not upgrade and not packages and not lives and not arm",
+        Tier::Extra => &format!("full and not ({apart})"),
+        Tier::Full => &format!("not ({apart})"),
     };
     run_against(pytest_with_peers(tier)?.args(["-m", markers, "-n", workers(tier)]), "redoubt")
 }
@@ -92,6 +93,11 @@ pub fn run_upgrades(released: Vec<(String, PathBuf)>) -> Result<(Counts, bool)> 
 /// The long runs of the lifetime test.
 pub fn run_lives() -> Result<(Counts, bool)> {
     run_against(pytest_with_peers(Tier::Quick)?.args(["-m", "lives", "-n", "4"]), "redoubt")
+}
+
+/// The libraries' own suites, through failovers.
+pub fn run_suites() -> Result<(Counts, bool)> {
+    run_against(pytest_with_peers(Tier::Full)?.args(["-m", "suites", "-n", "3"]), "redoubt")
 }
 
 /// The tests that run an Arm build beside the binary under test. These words start that build.

@@ -88,6 +88,8 @@ pub enum Part {
     Containers,
     /// Long lives of groups under random faults (full tier).
     Lives,
+    /// The suites of Celery, kombu, django-redis and redis-py, through failovers (full tier).
+    Suites,
     /// The image's profile-guided build, and the quick end-to-end tests on it (full tier).
     Profiled,
 }
@@ -107,7 +109,7 @@ impl Part {
             }
             Unit | E2e => true,
             Sim | Diff => tier != Tier::Core,
-            Storm | Upgrade | Packages | Containers | Lives | Profiled => tier.is_long(),
+            Storm | Upgrade | Packages | Containers | Lives | Suites | Profiled => tier.is_long(),
         }
     }
 
@@ -119,7 +121,7 @@ impl Part {
             Ok((Counts::default(), true))
         };
         match self {
-            Python | E2e | Upgrade | Packages | Containers | Lives | Profiled
+            Python | E2e | Upgrade | Packages | Containers | Lives | Suites | Profiled
                 if !python::is_available() =>
             {
                 skip("needs python3 with its venv module")
@@ -172,6 +174,7 @@ impl Part {
                 docker::Outcome::Skipped(why) => skip(&why),
             },
             Lives => e2e::run_lives(),
+            Suites => e2e::run_suites(),
             Profiled => {
                 let options = recipe::Options { is_static: true, ..Default::default() };
                 e2e::run_on(&recipe::build(&options)?)

@@ -25,7 +25,9 @@ def start_group(world, shape):
     for machine in group.machines:
         machine.password = None
     group.machines[0].port = 6379
-    return group.start()
+    # A group sets this minimum itself once it has been whole for a minute, which this one never is.
+    group.start().run("set", "sync-min-copies", 2)
+    return group
 
 
 def kill_master(group, shard):

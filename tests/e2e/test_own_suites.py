@@ -1,7 +1,7 @@
 """The suites of Celery, kombu, django-redis and redis-py, on port 6379 of a group whose master keeps being killed.
 
 No test is run twice: the plugin that the suites' `flaky` marks need is not installed. libs/failovers_known.tsv has the
-expected failures. `cargo xtask e2e test_lib_failovers --against redis` shows which of them Redis has too.
+expected failures. `cargo xtask e2e test_own_suites --against redis` shows which of them Redis has too.
 
 No master is killed during CONFIG SET or a change of users, which a failover would answer by closing the connection.
 """
@@ -20,7 +20,7 @@ from harness import PRODUCT
 from machine import unshare
 from programs import LIBS
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.suites]
 
 
 class Suite(NamedTuple):
