@@ -74,7 +74,7 @@ enum Command {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Move whole databases to the shards that have room, while clients keep working. Shows its plan and asks
+    /// Move whole databases to shards with free memory, without downtime. Prints the plan and asks for confirmation
     Rebalance {
         /// Do not ask
         #[arg(short, long)]
