@@ -468,6 +468,23 @@ fn a_correction_that_the_log_has_not_reached_hides_none_of_its_writes() {
 }
 
 #[test]
+fn a_shard_that_ends_before_a_correction_has_not_reached_the_present() {
+    let ahead = |serial, owned| shard(serial, &[(100, owned, None), (HOUR, owned, None)]);
+    let correct = |chain: &mut Chain| {
+        chain.position.offset = 50;
+        chain.note_slots(5000, &chain.claims[0].slots.clone());
+        chain.reach(5000);
+    };
+    let mut index = index(vec![ahead(0, (0, 49)), ahead(1, (50, 99))]);
+    assert!(!index.ends_within(4900..=6000));
+    correct(&mut index.chains[0]);
+    assert_eq!(newest(&index), [(0, 5000), (1, HOUR)].into());
+    assert!(!index.ends_within(4900..=6000));
+    correct(&mut index.chains[1]);
+    assert!(index.ends_within(4900..=6000));
+}
+
+#[test]
 fn times_that_a_clock_has_skipped_are_inexact() {
     let mut chain = chain(0, 100, 1000);
     chain.note_leap(1500, HOUR);

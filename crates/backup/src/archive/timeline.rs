@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use serde::Serialize;
 
@@ -166,6 +167,12 @@ impl Index {
     /// The time of [`Index::newest_point`]. After a wrong clock, older points can have higher times.
     pub fn newest(&self) -> Option<i64> {
         Some(self.newest_point()?.time)
+    }
+
+    /// Whether every shard of the newest point ends within these times. [`Index::newest`] does not show that: a shard that ends
+    /// at a later time may have a wrong clock, and lag.
+    pub fn ends_within(&self, times: RangeInclusive<i64>) -> bool {
+        self.newest_point().is_some_and(|it| it.parts.iter().all(|it| times.contains(&it.time)))
     }
 
     /// The last restorable point of the history.

@@ -14,6 +14,8 @@ use crate::time::{self, show};
 const CATCH_UP: Duration = Duration::from_secs(15);
 /// How long after an archive's end a standby may still take over from a follower that was shut down.
 const HANDOVER_MS: i64 = 10_000;
+/// A time that is no further ahead than this does not count as the future.
+const CLOCKS_AGREE_MS: i64 = 1000;
 
 /// Returns the index, and the time at which the restore began: by the masters' clocks if they are the target.
 pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
@@ -26,18 +28,21 @@ pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
     let wanted = moment.time().map_or(present, |time| time.min(present));
     let first = index.generation;
     let lease = Duration::from_millis(index.writer.lease_ms.min(60_000));
-    while index.newest() < Some(wanted) {
+    loop {
+        let now = present + began.elapsed().as_millis() as i64;
+        let mut masters = own.iter().flat_map(|own| &own.masters);
+        let is_behind = masters.any(|it| is_ahead(&it.report.info, &index));
+        if has_reached(&index, wanted, now, is_behind) {
+            break;
+        }
         // The next commit may have begun already, and the follower may be a sample behind in the one after it.
         let is_coming = index.writer.is_running(time::now())
             && index.generation < first + 5
             && began.elapsed() < lease;
         // An archive that no standby takes over is expected to be behind, and gets only a warning.
-        let now = present + began.elapsed().as_millis() as i64;
         let has_follower = index.writer.lease_ms > 0 || index.newest() > Some(now - HANDOVER_MS);
-        let may_mistake_flush = matches!(moment, Moment::BeforeFlush(None))
-            && has_follower
-            && own
-                .is_some_and(|own| own.masters.iter().any(|it| is_ahead(&it.report.info, &index)));
+        let may_mistake_flush =
+            matches!(moment, Moment::BeforeFlush(None)) && has_follower && is_behind;
         if !is_coming && !may_mistake_flush {
             break;
         }
@@ -50,6 +55,12 @@ pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
         index = source.index()?;
     }
     Ok((index, present))
+}
+
+/// An end in the future comes from a clock that is wrong or has just been corrected, and shows nothing. The target's offsets decide then.
+fn has_reached(index: &Index, wanted: i64, now: i64, is_behind_target: bool) -> bool {
+    index.ends_within(wanted..=now + CLOCKS_AGREE_MS)
+        || (index.newest() >= Some(wanted) && !is_behind_target)
 }
 
 /// The slowest master's time, which also bounds the archive's newest point.

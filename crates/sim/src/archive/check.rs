@@ -171,8 +171,7 @@ impl World {
         let wanted = true_time(self.now_us());
         for _ in 0..CATCH_UP_MS / 200 {
             self.run_ms(200);
-            let recent = Some(wanted)..=Some(true_time(self.now_us()));
-            if recent.contains(&self.backup_state().seen.index.newest()) {
+            if self.backup_state().seen.index.ends_within(wanted..=true_time(self.now_us())) {
                 self.archive.iter_mut().for_each(|it| it.is_unreliable = was_unreliable);
                 return Ok(());
             }
