@@ -37,6 +37,8 @@ pub fn run() -> Result<(Counts, bool)> {
         if let Some(bin) = &toolchain {
             let path = std::env::join_paths([bin.clone()].into_iter().chain(e2e::search_path()))?;
             command.arg("-Zbuild-std").env("RUSTC_BOOTSTRAP", "1").env("PATH", path);
+            // `cargo run` names its own toolchain's libraries here, and the compiler takes its sysroot from the one that it loads.
+            command.env_remove("LD_LIBRARY_PATH");
         }
         let setting =
             |name| format!("CARGO_TARGET_{}_{name}", TARGET.to_uppercase().replace('-', "_"));
