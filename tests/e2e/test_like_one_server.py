@@ -52,6 +52,24 @@ def test_a_repeated_change_of_functions_fails_on_every_shard(world):
     assert [spread.read() for _ in pipeline] == [b"app", *[1] * 4, b"OK", *[RespError("ERR Function not found")] * 4]
 
 
+@pytest.mark.full
+def test_a_change_of_functions_that_meets_a_failover_gets_the_right_reply(world):
+    group = Group(world, "shards").start()
+    master, _, last = group.members()
+    assert connect(last).command("FUNCTION", "LOAD", LIBRARY) == b"app"
+    changes = {
+        ("LOAD", LIBRARY): RespError("ERR Library 'app' already exists"),
+        ("DELETE", "missing"): RespError("ERR Library not found"),
+        ("LOAD", LIBRARY.replace("app", "new").replace("one", "two")): b"new",
+    }
+    clients = [connect(last) for _ in changes]
+    assert [client.command("SET", "link", 1) for client in clients] == [b"OK"] * 3
+    master.pause()
+    for client, words in zip(clients, changes, strict=True):
+        client.send(encode("FUNCTION", *words))
+    assert [client.read() for client in clients] == list(changes.values())
+
+
 @pytest.mark.parametrize(("shape", "mode"), [
     ("three", "sync"),
     pytest.param("three", "async", marks=pytest.mark.full),

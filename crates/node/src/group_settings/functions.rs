@@ -42,19 +42,25 @@ pub(crate) fn change_functions(
     run: NodeFn,
 ) -> Result<After, CommandError> {
     let node = cx.node;
-    if !node.group_settings.is_on()
-        || !node.cluster.is_on()
-        || cx.session.info.kind() == ClientKind::Master
-    {
+    let is_shared = node.group_settings.is_on()
+        && node.cluster.is_on()
+        && cx.session.info.kind() != ClientKind::Master;
+    if cx.session.own.is_check {
+        let image = is_shared.then(|| begin(cx)).transpose()?;
+        return match image.filter(|it| answer_repetition(it, args, &mut Reply::default())) {
+            Some(image) if shards::lacks_functions(node, &image) => Err(WAITING),
+            // The command fails on the loaded libraries, as on a single server.
+            Some(_) => run(cx, args),
+            None => {
+                cx.reply.ok();
+                Ok(After::Done)
+            }
+        };
+    }
+    if !is_shared {
         return run(cx, args);
     }
-    let is_first = std::mem::take(&mut cx.session.own.is_first);
     let old = begin(cx)?;
-    let is_repeated = || answer_repetition(&old, args, &mut Reply::default());
-    if is_first && !shards::lacks_functions(node, &old) && is_repeated() {
-        // It changes nothing, and gets the answer of a single server.
-        return run(cx, args);
-    }
     if is_forwarded(node) {
         let words = [&b"FUNCTION"[..]].into_iter().chain(args.iter().skip(1));
         return forward(cx, args, vec![words.map(<[u8]>::to_vec).collect()], Undo::default());
@@ -79,8 +85,8 @@ pub(crate) fn change_functions(
     after
 }
 
-/// Cluster clients and routers send these commands to every master, so one whose result is already there succeeds,
-/// unless `ROUTER FIRST` has said that it is no repetition.
+/// Cluster clients and routers send these commands to every master, and routers repeat them after a failover.
+/// So one whose result is already there succeeds.
 fn answer_repetition(image: &Image, args: &Args<'_>, reply: &mut Reply) -> bool {
     let name_of =
         |code: &[u8]| image.libraries.iter().find(|(_, own)| *own == code).map(|(name, _)| name);

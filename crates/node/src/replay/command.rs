@@ -99,11 +99,7 @@ impl<'a> Call<'a> {
                 Err(CommandError::new("NOAUTH Authentication required."))
             }
             3 if args.is(1, "own") => self.own(number(2)?),
-            2 if args.is(1, "first") => {
-                self.session.own.is_first = true;
-                self.reply.ok();
-                Ok(Next::Continue)
-            }
+            4.. if args.is(1, "check") && args.is(2, "function") => Ok(self.check(&args.tail(2))),
             3 if args.is(1, "open") => self.open(number(2)?),
             5 if args.is(1, "resume") => self.resume(number(2)?, number(3)?, number(4)?),
             3 if args.is(1, "inherit") => self.inherit(args.at(2)),
@@ -236,6 +232,14 @@ impl<'a> Call<'a> {
         self.session.wants_marks = true;
         let next = self.node.handle(self.worker, self.session, watch, self.reply);
         self.session.wants_marks = false;
+        next
+    }
+
+    /// `CHECK FUNCTION ...` changes nothing. It answers the error of a single server if the change is already there, and else OK.
+    fn check(self, change: &Args<'_>) -> Next {
+        self.session.own.is_check = true;
+        let next = self.node.handle(self.worker, self.session, change, self.reply);
+        self.session.own.is_check = false;
         next
     }
 

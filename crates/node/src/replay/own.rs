@@ -36,8 +36,8 @@ pub(crate) struct Own {
     pub next: Option<MonoMs>,
     /// The connection is or was a tunnel.
     pub is_plain: bool,
-    /// The next change of functions has not been sent to any master before.
-    pub is_first: bool,
+    /// The present change of functions is only checked.
+    pub is_check: bool,
 }
 
 /// What becomes of a command that the connection's user may not run.

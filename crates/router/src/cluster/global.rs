@@ -66,6 +66,12 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         "randomkey" | "flushdb" => return Ok(without_help(scope, name)),
         "script|kill" | "function|kill" => (to_live(scope, &words), Merge::Kill),
         // The shards share their functions, and one master answers once all have the change.
+        // A node takes a repeated change for done, so that a replay succeeds. So it is asked first whether the client repeats one.
+        "function|load" | "function|delete" | "function|restore" if scope.has_shards => {
+            let change = to_live(scope, &words).swap_remove(0);
+            let check = [&b"ROUTER"[..], b"CHECK"].into_iter().chain(args.iter());
+            (vec![Part::new(change.slot, check)], Merge::IfChecked(change))
+        }
         _ if scope.has_shards && name.starts_with("function|") => {
             (vec![to_live(scope, &words).swap_remove(0)], Merge::First)
         }

@@ -42,6 +42,8 @@ pub enum Merge {
     Sweep(Sweeper),
     /// INFO says whether the node may get this part, a command of this name.
     IfShared(Part, &'static str),
+    /// The node has checked this change of functions. An error is the client's reply.
+    IfChecked(Part),
     /// FLUSHDB's permission check.
     MayFlush,
     /// FLUSHDB has deleted a page and continues at this cursor.
@@ -115,6 +117,10 @@ impl Merge {
             Merge::IfShared(part, _)
                 if memchr::memmem::find(&replies[0], b"\ngroup_settings:").is_some() =>
             {
+                return Merged::Continue(part.into());
+            }
+            // An older node does not know the check.
+            Merge::IfChecked(part) if first.is_empty() || first == SYNTAX.as_bytes() => {
                 return Merged::Continue(part.into());
             }
             Merge::Confined(name) if is_unhelped => {
@@ -194,6 +200,7 @@ impl Merge {
             | Merge::Select
             | Merge::SelectByPatterns(_)
             | Merge::Kill
+            | Merge::IfChecked(_)
             | Merge::Sweep(_)
             | Merge::InfoInTransaction(_)
             | Merge::Recount { .. }

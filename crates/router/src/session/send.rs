@@ -287,12 +287,6 @@ impl Session {
         if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
             link.send_own(Setup::Ignore, &frame::command(["ASKING"]), 0);
         }
-        if traits.kind == Kind::Global && cx.settings.shape.has_shards() && !request.is_replay {
-            let name = frame::elements(self.queue.bytes(number)).next().and_then(frame::string);
-            if traits.is_write && name.is_some_and(|it| it.eq_ignore_ascii_case(b"function")) {
-                link.send_setup(Setup::Ignore, &frame::command(["ROUTER", "FIRST"]));
-            }
-        }
         let sent = Sent { number: link.number(replies, traits.is_write), offset: link.output_end };
         link.write(changed.as_deref().unwrap_or(self.queue.bytes(number)));
         link.last_request = number;
