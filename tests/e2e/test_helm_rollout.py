@@ -2,6 +2,7 @@
 
 import datetime
 import re
+import time
 
 import pytest
 
@@ -11,6 +12,7 @@ from kubernetes import ApiServer, chart
 pytestmark = [pytest.mark.redoubt_only, pytest.mark.full]
 PODS = "/api/v1/namespaces/shop/pods"
 SET = "/apis/apps/v1/namespaces/shop/statefulsets/redoubt-node"
+POLICIES = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies"
 # A pod that became ready now is not available during the test, and one that did so long ago is.
 MIN_READY = 3600
 
@@ -128,6 +130,21 @@ def test_a_rollout_never_stops_a_second_pod(world, version, topology):
     site.wait_tags()
 
 
+def test_a_copy_of_the_set_that_froze_before_any_pod_was_ready_blocks_no_rollout(world):
+    """That happens when the API server notices an uninstall only after the next install has created the set."""
+    site, log = Site(world, "1.33.4"), world.dir / "kube-apiserver.log"
+    site.deploy("topology=node", "image.tag=old")
+    wait_until(lambda: "informer started for apps/v1, Kind=StatefulSet" in log.read_text(), "the set is watched")
+    site.api.call(POLICIES, method="DELETE")
+    # The API server compiles its policies every second, and does not say when it stops watching.
+    time.sleep(3)
+    site.install("topology=node")
+    site.wait_guard()
+    site.report(0)
+    site.deploy("topology=node", "image.tag=new")
+    site.wait_tags("old", "old", "new")
+
+
 def test_without_the_guard_it_does_and_an_upgrade_needs_no_new_rights(world):
     site = Site(world, None)
     site.install()
@@ -135,7 +152,7 @@ def test_without_the_guard_it_does_and_an_upgrade_needs_no_new_rights(world):
     site.wait_available(2)
     assert "set rolloutGuard=true" in site.deploy("image.tag=new")
     site.wait_tags("old", "old", "new")
-    policies = site.api.call("/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies")
+    policies = site.api.call(POLICIES)
     assert (policies["kind"], policies.get("items", [])) == ("ValidatingAdmissionPolicyList", [])
     site.deploy("image.tag=new", "rolloutGuard=true")
     assert "rolloutGuard" not in site.deploy("image.tag=new")

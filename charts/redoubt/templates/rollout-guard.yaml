@@ -4,6 +4,7 @@ versions it ignores minReadySeconds. These policies refuse such a deletion, and 
 
 The policy on the StatefulSet's status suffices. But once no policy has referred to StatefulSets, as after an uninstall, the API
 server's copies of them stay frozen until it restarts. The policy on the pods covers that case, although it cannot see a missing pod.
+A frozen copy is that of an earlier set, or of this one from before it had the guard or any ready pod.
 */}}
 {{- range $component := include "redoubt.sets" . | fromJsonArray }}
 {{- $this := list $ $component }}
@@ -52,6 +53,7 @@ spec:
       expression: >-
         !oldObject.metadata.ownerReferences.exists(it, it.uid == params.metadata.uid)
         || params.metadata.annotations[?'redoubt/guarded-since'].orValue('') != '{{ $since }}'
+        || params.?status.?readyReplicas.orValue(0) == 0
     {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
