@@ -402,3 +402,23 @@ def test_the_restore_and_the_console_of_0_3_0_see_whole_databases(world):
     assert queue.keys() == ["jobs"]
     session = Console(world, target, binary=old).login(password=PASSWORD)
     wait_until(lambda: "jobs" in session.post("data").text, "the console shows the key")
+
+
+@FULL
+@pytest.mark.upgrade
+@pytest.mark.parametrize("release", ["d7ef6f0", "055e45c"])
+def test_an_older_master_takes_functions_and_an_old_client_from_this_router(world, release):
+    if not RELEASES[release]:
+        pytest.skip("needs the releases: cargo xtask test --full --only upgrade")
+    shards = Shards(world, 1, *CALM)
+    new, old, _ = shards.machines
+    old.kind = release
+    shards.start().group("switchover", "--to", new.address)
+    client = connect(new, "SET count 0")
+    # The router tells the next master the client's age.
+    wait_until(lambda: " age=0 " not in text(client.command("CLIENT", "INFO")), "the client has an age")
+    shards.group("switchover", "--to", old.address)
+    library = "#!lua name=app\nredis.register_function('add', function(keys) return redis.call('INCR', keys[1]) end)"
+    pipeline = [("FUNCTION", "LOAD", library), ("FCALL", "add", 1, "count"), ("FUNCTION", "DELETE", "app")] * 2
+    client.send(b"".join(encode(*words) for words in pipeline))
+    assert [client.read() for _ in pipeline] == [b"app", 1, b"OK", b"app", 2, b"OK"]
