@@ -620,6 +620,37 @@ def shard_given_up(scene):
     return facts
 
 
+def write_json_and_bloom(node, prefix):
+    """Documents and filters, with a TTL and a filter that has grown."""
+    document = {"name": "grüße", "numbers": [1, -2.5, 1 << 62], "nested": {"none": None, "flag": True}}
+    node.cmd("JSON.SET", f"{prefix}document", "$", json.dumps(document))
+    node.cmd("JSON.ARRAPPEND", f"{prefix}document", "$.numbers", 7)
+    node.cmd("PEXPIREAT", f"{prefix}document", YEAR_2200)
+    node.cmd("BF.ADD", f"{prefix}filter", 1)
+    node.cmd("BF.RESERVE", f"{prefix}grown", 0.001, 50)
+    node.cmd("BF.MADD", f"{prefix}grown", *range(400))
+
+
+def json_and_bloom(scene):
+    """They are in the base and the log of an AOF and of an archive, in an RDB, and in a base of commands."""
+    archive, options = own_archive(scene.world)
+    server = scene.with_options("server", "--appendonly yes --aof-use-rdb-preamble no")
+    machine = master_of([machines_at(scene.world, scene.first_port + 1, *options, count=1, has_console=False)[0].start()])
+    for node in server, machine:
+        write_json_and_bloom(node, "")
+    rewrite(server)
+    machine.cmd("BGREWRITEAOF")
+    archive.wait_current()
+    for node in server, machine:
+        write_json_and_bloom(node, "later_")
+    server.cmd("SAVE")
+    archive.wait_current()
+    facts = {"first_port": scene.first_port + 1, "contents": contents(machine)}
+    assert contents(server) == facts["contents"]
+    stop_all([server, machine])
+    return facts
+
+
 # A fixture's ports follow from its position: add new ones at the end.
 SCENES = {
     "rdb": lambda scene: rdb(scene, field_ttls=False),
@@ -654,6 +685,7 @@ SCENES = {
     "move-taken-over": move_taken_over,
     "machine-removed": machine_removed,
     "shard-given-up": shard_given_up,
+    "json-and-bloom": json_and_bloom,
 }
 SINCE_0_2, SINCE_0_3, SINCE_0_4 = (
     list(SCENES)[list(SCENES).index(first):] for first in ("group-settings", "machine-alone", "move-taken-over")
@@ -664,7 +696,8 @@ LACKS = {
     "65ccdb6": {"aof-with-failed-commands", *SINCE_0_2},
     "e4ff18d": {"aof-with-failed-commands", *SINCE_0_3},
     "d7ef6f0": {"aof-with-failed-commands", *SINCE_0_4},
-    "055e45c": {"aof-with-failed-commands"},
+    "055e45c": {"aof-with-failed-commands", "json-and-bloom"},
+    "0f0232c": {"aof-with-failed-commands"},
 }
 
 

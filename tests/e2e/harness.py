@@ -42,7 +42,7 @@ NEWER = os.environ.get("E2E_NEWER")
 # The binaries of the releases. Each commit is a kind (crates/xtask/src/release.rs).
 RELEASES = {
     commit: os.environ.get(f"REDOUBT_RELEASE_BIN_{commit.upper()}")
-    for commit in ("2eb4707", "65ccdb6", "e4ff18d", "d7ef6f0", "055e45c")
+    for commit in ("2eb4707", "65ccdb6", "e4ff18d", "d7ef6f0", "055e45c", "0f0232c")
 }
 
 # For tests that compare histories: a keepalive PING would move the offset of the master alone.

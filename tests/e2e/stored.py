@@ -131,6 +131,8 @@ READERS = {
     "zset": lambda ask, key: ask("ZRANGE", key, 0, -1, "WITHSCORES"),
     "hash": _hash,
     "stream": _stream,
+    "ReJSON-RL": lambda ask, key: ask("JSON.GET", key, "$"),
+    "MBbloom--": lambda ask, key: (ask("BF.INFO", key), ask("BF.MEXISTS", key, *range(2000))),
 }
 
 

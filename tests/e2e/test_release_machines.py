@@ -50,8 +50,9 @@ def test_machines_resume_with_their_data_settings_and_history(world, stored, nam
             assert machine.stop() == 0
 
 
-def test_a_stored_group_keeps_its_timeout_until_it_is_given_auto(world, stored):
-    [facts] = stored("machines-stopped")
+@pytest.mark.parametrize("release", ["e4ff18d", "d7ef6f0", "055e45c"])
+def test_a_stored_group_keeps_its_timeout_until_it_is_given_auto(world, release):
+    [facts] = thaw(world, FIXTURES / release / "machines-stopped")
     machines = machines_at(world, facts["first_port"])
     for timeouts, is_auto in ([], False), (["--down-after-milliseconds", "auto"], True):
         for machine in machines:

@@ -1,6 +1,7 @@
 """Groups of one, moves, shards, losses, overlaps and series in archives, as releases since 0.3.0 stored them."""
 
 import itertools
+import shutil
 
 import pytest
 
@@ -180,3 +181,18 @@ def test_a_lost_shard_is_still_reported_and_can_be_restored(world, release):
     archive.restore(first, until=facts["before_loss_at"])
     assert contents(first) == facts["before_loss"]
     assert "no longer warns" in first.group("confirm-loss")
+
+
+@pytest.mark.parametrize("release", releases_with("json-and-bloom"))
+def test_json_and_bloom_keys_open_from_every_kind_of_file(world, release):
+    facts, server = thaw(world, FIXTURES / release / "json-and-bloom")
+    (archive, options), target = own_archive(world), world.server(PRODUCT, f"requirepass {PASSWORD}", password=PASSWORD)
+    archive.restore(target)
+    assert contents(target) == facts["contents"]
+    assert contents(server.start()) == facts["contents"]
+    server.kill9()
+    shutil.rmtree(server.dir / "appendonlydir")
+    server.args = [*server.args, "--appendonly", "no"]
+    assert contents(server.start()) == facts["contents"]
+    for machines in two_runs(machines_at(world, facts["first_port"], *options, count=1, has_console=False)):
+        assert contents(master_of(machines)) == facts["contents"]

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use crate::{paths, run};
 
 /// The released commits, oldest first.
-pub const COMMITS: [&str; 5] = ["2eb4707", "65ccdb6", "e4ff18d", "d7ef6f0", "055e45c"];
+pub const COMMITS: [&str; 6] = ["2eb4707", "65ccdb6", "e4ff18d", "d7ef6f0", "055e45c", "0f0232c"];
 
 /// The variable that names a ready binary of this commit, which saves the build.
 pub fn variable(commit: &str) -> String {
