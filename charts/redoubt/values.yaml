@@ -1,7 +1,7 @@
 # node: identical pods that each hold a data node, a sentinel and a router; recommended. sentinel: the same as three workloads.
 # cluster: several shards. Fixed after installation.
 topology: sentinel
-# async or sync. In sync mode a failover loses no acknowledged write. Empty: async. The topology node always begins in sync mode.
+# auto, sync or async. Empty: auto, under which a failover loses no acknowledged write. The topology node always begins in sync mode.
 replicationMode: ""
 # Milliseconds of silence after which a node counts as down. 0: the group's default for the topology node, otherwise 5000.
 # The topology node also takes "auto", which is the default of new groups.

@@ -1,4 +1,4 @@
-"""compose-node, and the other examples with their sync.yml and router.yml, as their READMEs describe them."""
+"""The examples lose no write, as their READMEs say."""
 
 import contextlib
 import json
@@ -36,7 +36,7 @@ def wait_master(stack, nodes):
 
 def test_the_sentinel_example_in_sync_mode(tmp_path, monkeypatch):
     stack = example("compose-sentinel", tmp_path, f"sync{os.getpid()}", "masterpass")
-    with running(stack, monkeypatch, "sync.yml"):
+    with running(stack, monkeypatch):
         for count, verb in enumerate(["kill", "stop"], 1):
             master = wait_master(stack, NODES)
             assert stack.cli(master, "incr", "counter") == str(count)
@@ -63,7 +63,7 @@ def python_image(tmp_path_factory):
     docker("image", "rm", "-f", tag, check=False)
 
 
-@pytest.mark.parametrize("overlays", [["sync.yml"], ["sync.yml", "router.yml"]], ids="+".join)
+@pytest.mark.parametrize("overlays", [[], ["router.yml"]], ids=["sentinels", "router"])
 def test_the_django_example_loses_no_count(tmp_path, monkeypatch, python_image, overlays):
     stack = example("compose-django", tmp_path, f"syncdjango{os.getpid()}")
     file = stack.folder / "docker-compose.yml"

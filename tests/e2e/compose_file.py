@@ -38,9 +38,11 @@ class Service:
         self.names = [name, *spec.get("networks", {}).get("default", {}).get("aliases", [])]
         self.log = stack.world.dir / f"{name}.log"
         self.process = self.host = None
-        (volume, target), = [mount.split(":") for mount in spec.get("volumes", [f"unnamed-{name}:/data"])]
-        assert target == "/data"
-        self.volume = stack.world.dir / volume
+        mounts = dict(mount.split(":")[::-1] for mount in spec.get("volumes", []))
+        self.volume = stack.world.dir / mounts.pop("/data", f"unnamed-{name}")
+        # Any other mount is a file. The command names a copy of it, which all services share.
+        copies = {target: shutil.copy(stack.file.parent / source, stack.world.dir) for target, source in mounts.items()}
+        self.command = [copies.get(word, word) for word in shlex.split(spec.get("command", ""))]
 
     def enter(self, *words):
         directory = (self.stack.file.parent / self.spec["build"]).resolve() if "build" in self.spec else "/data"
@@ -49,7 +51,7 @@ class Service:
             args=["ip", "netns", "exec", self.host.namespace, "unshare", "--mount", *script,
                   world.dir / "root", self.volume, world.dir, directory, *words],
             env={"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PYTHONDONTWRITEBYTECODE": "1",
-                 "PYTHONUNBUFFERED": "1", **self.spec["environment"]},
+                 "PYTHONUNBUFFERED": "1", **self.spec.get("environment", {})},
             stdin=subprocess.DEVNULL,
         )
 
@@ -62,7 +64,7 @@ class Service:
         entry = [] if "build" in self.spec else [redoubt_binary(), "container"]
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                **self.enter(*entry, *shlex.split(self.spec["command"])), stdout=log, stderr=log,
+                **self.enter(*entry, *self.command), stdout=log, stderr=log,
                 start_new_session=True, preexec_fn=_die_with_parent,
             )
 
@@ -75,7 +77,7 @@ class Service:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self.process.wait(10)
         else:
-            code = self.process.wait(int(self.spec["stop_grace_period"].removesuffix("s")))
+            code = self.process.wait(int(self.spec.get("stop_grace_period", "10s").removesuffix("s")))
             assert code == 0 or number == signal.SIGKILL, self.log.read_text()[-3000:]
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)

@@ -45,6 +45,9 @@ RELEASES = {
     for commit in ("2eb4707", "65ccdb6", "e4ff18d", "d7ef6f0", "055e45c", "0f0232c")
 }
 
+# The mode of groups and clusters whose tests name none. Those tests are about asynchronous failover; E2E_MODE=auto runs them anyway.
+MODE = os.environ.get("E2E_MODE", "async")
+
 # For tests that compare histories: a keepalive PING would move the offset of the master alone.
 NO_KEEPALIVE = "repl-ping-replica-period 3600"
 
@@ -519,15 +522,17 @@ class World:
 
 
 class Group:
-    """One master with replicas under the eyes of sentinels."""
+    """One master with replicas under the eyes of sentinels. With `mode=None` the data nodes have their default mode."""
 
     def __init__(self, world, data, sentinels, quorum=2, down_after=1000, failover_timeout=10000,
-                 password=None, hosts=None, sentinel_lines=(), data_lines=(), name="mymaster", fresh=False):
+                 password=None, hosts=None, sentinel_lines=(), data_lines=(), name="mymaster", fresh=False, mode=MODE):
         self.world, self.name, self.quorum, self.password = world, name, quorum, password
         self.down_after, self.failover_timeout = down_after, failover_timeout
         auth = [f"requirepass {password}", f"masterauth {password}"] if password else []
         self.data = []
         hosts = hosts or [None] * (len(data) + len(sentinels))
+        if {*data, *sentinels} == {"redoubt"} and mode and not any("replication-mode" in line for line in data_lines):
+            data_lines = [f"replication-mode {mode}", *data_lines]
         for at, kind in enumerate(data):
             node = world.server(
                 kind, *auth, *data_lines, name=f"data{at}-{kind}", host=hosts[at], password=password,

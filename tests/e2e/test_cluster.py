@@ -9,23 +9,25 @@ import pytest
 from redis.cluster import ClusterNode, RedisCluster
 from redis.crc import key_slot
 
-from harness import PATIENCE, PRODUCT, RespError, encode, free_port, text, wait_until
+from harness import MODE, PATIENCE, PRODUCT, RespError, encode, free_port, text, wait_until
 from machine import tool
 
 SLOTS = 16384
 TIMEOUT = 2000
 
 
-def member(world, kind, *lines, **options):
-    """A node that knows nobody yet."""
+def member(world, kind, *lines, mode=MODE, **options):
+    """A node that knows nobody yet. With `mode=None` it has its default mode."""
+    if kind == "redoubt" and mode and not any("replication-mode" in line for line in lines):
+        lines = f"replication-mode {mode}", *lines
     return world.server(
         kind, "cluster-enabled yes", f"cluster-node-timeout {TIMEOUT}", f"cluster-port {free_port()}", *lines, **options,
     )
 
 
-def members(world, *kinds, hosts=None, lines=()):
+def members(world, *kinds, hosts=None, lines=(), mode=MODE):
     hosts = hosts or [None] * len(kinds)
-    nodes = [member(world, kind, *lines, host=host, start=False) for kind, host in zip(kinds, hosts)]
+    nodes = [member(world, kind, *lines, host=host, start=False, mode=mode) for kind, host in zip(kinds, hosts)]
     for node in nodes:
         node.start(wait=False)
     for node in nodes:

@@ -43,10 +43,12 @@ def test_machines_lose_nothing_in_a_partition(world):
 @FULL
 @pytest.mark.parametrize("shape", [
     [], ["--replicas", "1", "--config", "appendonly no"], ["--cluster"], ["--node"],
+    ["--mode", "sync"], ["--mode", "sync", "--cluster"],
 ], ids=" ".join)
-def test_sync_mode_loses_nothing(world, shape):
+def test_the_default_mode_and_sync_mode_lose_nothing(world, shape):
     report = json.loads(drill(world.dir, 0, "--faults", 4, "--down-after", 700, "--json", *shape)[0])
-    assert (report["mode"], report["lost"], report["stale"], report["error"]) == ("sync", 0, 0, None)
+    mode = "sync" if {"--node", "sync"} & set(shape) else "auto"
+    assert (report["mode"], report["lost"], report["stale"], report["error"]) == (mode, 0, 0, None)
     assert {one["kind"] for one in report["rounds"]} == {"kill", "stall", "empty-restart", "partition"}
     assert all(one["acknowledged"] and one["reads"] and one["outage_ms"] for one in report["rounds"])
     assert report["acknowledged"] == sum(one["acknowledged"] for one in report["rounds"])
@@ -138,6 +140,7 @@ def test_no_server_outlives_it(world, how):
     (["--config", "Dir elsewhere"], "controls `dir`"),
     (["--config", "hz 10\ndir elsewhere"], "one line"),
     (["--node", "--replicas", "1"], "three machines"),
+    (["--node", "--mode", "auto"], "--mode sync or"),
     (["--node", "--server", "redis-server"], "--node needs Redoubt"),
     (["--node", "--config", "data-port 1"], "controls `data-port`"),
     (["--faults", "0"], "--faults"),

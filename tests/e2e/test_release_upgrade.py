@@ -79,8 +79,8 @@ def test_sentinel_group(world, release, persistence, sentinels_first):
     same_data(*group.data)
     assert_no_full_resync(marks)
     assert [sentinel.cmd("SENTINEL", "MYID") for sentinel in group.sentinels] == ids
-    # The upgraded group survives a crash.
-    crashed = group.wait_converged()
+    # The upgraded group protects itself, and survives a crash.
+    crashed = wait_healthy(group)
     crashed.kill9()
     master = group.wait_new_master(crashed)
     assert not lost_on(master, writer)
@@ -139,6 +139,7 @@ def test_cluster(world, release):
     assert_no_full_resync(marks)
     assert [node_id(node) for node in nodes] == ids
     assert cluster_client(*nodes).mget_nonatomic(writer.acknowledged) == writer.acknowledged
+    wait_in_sync(nodes, 3)
 
 
 def assert_no_loss_was_announced(nodes):

@@ -2,8 +2,8 @@
 
 {{- define "redoubt.node.variables" -}}
 {{- $host := printf "$(POD_NAME).%s" (include "redoubt.domain" (list . "node")) -}}
-{{- if eq .Values.replicationMode "sync" }}
-REDOUBT_REPLICATION_MODE: sync
+{{- with .Values.replicationMode }}
+REDOUBT_REPLICATION_MODE: {{ . }}
 {{- end }}
 {{- if eq .Values.topology "cluster" }}
 REDOUBT_CLUSTER_JOIN: true

@@ -251,6 +251,8 @@ pub struct Facts {
     pub followed: u64,
     /// The pause of [`Output::PauseWrites`] that is in force: `repl_offset` stands still since.
     pub paused: Option<u64>,
+    /// `appendonly yes`
+    pub has_aof: bool,
 }
 
 /// Settings, from the directives of the same names.

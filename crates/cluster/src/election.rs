@@ -74,7 +74,7 @@ impl Cluster {
         let Some(master) = self.me().master.and_then(|master| self.nodes.get(&master)) else {
             return false;
         };
-        if !self.me().is_replica() || master.slots == 0 || self.sync.state.is_on {
+        if !self.me().is_replica() || master.slots == 0 || self.sync.state.is_on || self.sync.state.has_open_entry {
             return false;
         }
         self.ordered() || self.may_stand(matches!(self.election, Election::Asked { .. }))
@@ -267,6 +267,9 @@ impl Cluster {
 
     fn won(&mut self, epoch: u64) {
         self.log(LogLevel::Warning, "Failover election won: I'm the new master.");
+        if !matches!(self.manual, Some(Manual::Taking { offset: Some(_), .. })) {
+            self.announce_possible_loss();
+        }
         self.election = Election::Idle;
         if self.me().config_epoch < epoch {
             self.me_mut().config_epoch = epoch;
@@ -274,6 +277,12 @@ impl Cluster {
             self.log(LogLevel::Warning, line);
         }
         self.take_over();
+    }
+
+    /// This replica takes over without a record, and without its master's word that it has every write.
+    pub(crate) fn announce_possible_loss(&mut self) {
+        let line = "+possible-loss Replication was asynchronous, so this node may lack its former master's last writes.";
+        self.log(LogLevel::Warning, line);
     }
 
     /// A replica asks for this node's vote.
@@ -327,7 +336,7 @@ impl Cluster {
         let Some(master) = node.master.filter(|_| node.is_replica()) else {
             return Err("it is a master node, or I don't know its master".into());
         };
-        if self.sync.state.record.is_some() && node.understands & OURS == 0 {
+        if self.sync.state.record.as_ref().is_some_and(|it| !it.is_auto) && node.understands & OURS == 0 {
             return Err("it does not support sync mode".into());
         }
         let forced = header.message_flags & FORCE_ACK != 0;

@@ -68,6 +68,8 @@ impl Cluster {
         let crashed = |master: &Node| {
             !linked
                 && master.is_disconnected()
+                // It may come back with writes that only its AOF has.
+                && (self.sync.state.is_on || !master.report.map_or(self.facts.has_aof, |it| it.has_aof))
                 && self.unfit().or(self.missing_evidence(master)).is_none()
         };
         let probe = master.and_then(|master| master.ping_sent);
@@ -81,6 +83,7 @@ impl Cluster {
             you_are_copy: false,
             is_guest: self.guest_of.is_some() && self.guest_of == self.me().shard,
             has_module_types: true,
+            has_aof: self.facts.has_aof,
         }
     }
 

@@ -176,7 +176,10 @@ impl Cluster {
 
     fn take_in(&mut self, id: NodeId, slots: &SlotSet) -> Result<NodeId, Refused> {
         let from = self.source_of(slots)?;
-        self.check_migration()?;
+        // Under `auto` this master may only be pausing to switch the record on.
+        if !self.sync.state.is_auto || self.sync.state.record.is_some() {
+            self.check_migration()?;
+        }
         let node = self.node(from);
         if node.doubtful() || !node.link.is_some_and(|link| link.up) || node.ip.is_empty() {
             return refuse(format_args!("the source node {} cannot be reached", node.id));

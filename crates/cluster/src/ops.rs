@@ -184,7 +184,10 @@ impl Cluster {
         if slot >= SLOTS {
             return refuse("Invalid or out of range slot");
         }
-        if self.sync.state.is_on && to != SetSlot::Stable {
+        // Tools tell every master where a slot has gone.
+        let is_only_told = matches!(to, SetSlot::Node(id)
+            if (id == self.me().id) == (self.owner_of(slot) == Some(self.me)));
+        if self.sync.state.is_on && to != SetSlot::Stable && !(self.sync.state.is_auto && is_only_told) {
             return refuse(
                 "In sync mode slots move only atomically: use CLUSTER MIGRATION IMPORT or CLUSTER MIGRATESLOTS",
             );
@@ -340,6 +343,9 @@ impl Cluster {
             return refuse("I'm a replica but my master is unknown to me");
         };
         self.check_failover(kind)?;
+        // Under `auto` a member takes over through the record, and so loses nothing.
+        let is_recorded = self.sync.state.is_on && kind == FailoverKind::Takeover;
+        let kind = if is_recorded { FailoverKind::Force } else { kind };
         let node = self.node(master);
         if kind == FailoverKind::Agreed && (node.failed() || !node.link.is_some_and(|l| l.up)) {
             return refuse("Master is down or failed, please use CLUSTER FAILOVER FORCE");
@@ -356,6 +362,7 @@ impl Cluster {
             }
             FailoverKind::Takeover => {
                 self.log(LogLevel::Warning, "Taking over the master (user request).");
+                self.announce_possible_loss();
                 self.end_handover();
                 self.bump_epoch();
                 self.take_over();

@@ -1,4 +1,4 @@
-//! A shard under `replication-mode sync`, where roles and slots on the bus follow the shard's record.
+//! A shard in sync mode, where roles and slots on the bus follow the shard's record.
 //!
 //! The record decides, so there is no election here. The appointed master claims the record's slots under a new config
 //! epoch, and the shard's other nodes follow it. No claim takes a slot that the record lists, and no key of such a slot is
@@ -43,6 +43,10 @@ pub struct ShardState {
     pub is_member: bool,
     /// The appointed master is running.
     pub has_leader: bool,
+    /// The rules of `replication-mode auto` apply.
+    pub is_auto: bool,
+    /// The master may have switched the record on, so no ordinary election may replace it.
+    pub has_open_entry: bool,
 }
 
 impl ShardState {
@@ -138,6 +142,7 @@ impl Cluster {
                     && silent_ms > self.options.node_timeout.saturating_mul(GONE_TIMEOUTS),
                 foreign: (node.data_received.is_some() && node.understands & OURS == 0)
                     .then(|| format!("{}:{}", node.ip.as_str(), node.port)),
+                is_master: node.votes(),
             }
         };
         self.nodes
@@ -203,7 +208,7 @@ impl Cluster {
             .chain(self.me().master)
             .all(|ix| state.shard == shard_of(self.node(ix)));
         let state =
-            if is_own { state } else { ShardState { is_on: state.is_on, ..ShardState::default() } };
+            if is_own { state } else { ShardState { is_on: state.is_on, is_auto: state.is_auto, ..ShardState::default() } };
         let has_moves = self.sync.withheld.1.is_some()
             || !self.sync.moves.imports.is_empty()
             || state
@@ -237,7 +242,9 @@ impl Cluster {
         } else {
             self.follow_appointed();
         }
-        self.settle_migrations(&ledger, old.leads && old.tenure() != state.tenure());
+        // A migration that has not reached the record can go on asynchronously.
+        let has_only_left = state.is_auto && !state.is_on && !self.is_importing() && !self.is_exporting();
+        self.settle_migrations(&ledger, old.leads && old.tenure() != state.tenure() && !has_only_left);
         if state.is_serving && !old.is_serving {
             self.drop_foreign_keys();
         }
@@ -368,7 +375,7 @@ impl Cluster {
     pub(crate) fn check_failover(&self, kind: FailoverKind) -> Result<(), Refused> {
         let why = match kind {
             _ if !self.sync.state.is_on => return Ok(()),
-            FailoverKind::Takeover => {
+            FailoverKind::Takeover if !self.sync.state.is_auto => {
                 "TAKEOVER would bypass the sync record. Use CLUSTER FAILOVER FORCE"
             }
             _ if !self.sync.state.is_member => {

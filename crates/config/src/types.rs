@@ -108,6 +108,8 @@ choices! {
     }
     /// When a write is acknowledged (`replication-mode`).
     ReplicationMode {
+        /// As `Sync` while the group is suited to that, and otherwise as `Async`.
+        Auto = "auto",
         /// Without waiting for replicas.
         Async = "async",
         /// When every member of the in-sync set has it.

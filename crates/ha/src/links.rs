@@ -174,6 +174,7 @@ impl Link {
             master_is_empty: link.has_refused_empty() || link.is_ahead(now),
             followed,
             paused,
+            has_aof: false,
         }
     }
 }

@@ -163,6 +163,8 @@ pub enum ClientOrder {
     CloseStranded,
     /// Close those that get pushes, and drop their output.
     CloseListeners,
+    /// The same for those that are not a router's.
+    CloseDirectListeners,
     /// Close all ordinary ones but this.
     CloseOthers(u64),
 }

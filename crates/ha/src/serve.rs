@@ -132,12 +132,7 @@ pub fn master_options(config: &config::Config) -> MasterOptions {
             && config.empty_master_guard != config::EmptyMasterGuard::No,
         ping_period_ms: u64::from(config.repl_ping_replica_period) * 1000,
         timeout_ms: u64::from(config.repl_timeout) * 1000,
-        // Sync mode identifies writes by their offsets.
-        backlog_ttl_ms: if config.replication_mode == config::ReplicationMode::Sync {
-            0
-        } else {
-            config.repl_backlog_ttl * 1000
-        },
+        backlog_ttl_ms: config.repl_backlog_ttl * 1000,
         output_limit: OutputLimit {
             hard_bytes: limit.hard_bytes,
             soft_bytes: limit.soft_bytes,

@@ -43,7 +43,7 @@ impl Status {
 impl Ha<'_> {
     /// How this node stands now.
     pub fn status(&self) -> Status {
-        let is_sync = self.in_sync().is_on();
+        let is_sync = self.is_sync_in_force();
         let (pending_mode, sync) = self.sync_status(is_sync);
         Status {
             is_replica: self.is_replica(),
@@ -84,6 +84,14 @@ impl Ha<'_> {
         let (gate, status) = (self.in_sync(), self.status());
         let mode = if status.is_sync { ReplicationMode::Sync } else { ReplicationMode::Async };
         out.add("replication_mode", mode.as_str());
+        if self.plane.config().replication_mode == ReplicationMode::Auto {
+            out.add("replication_mode_setting", ReplicationMode::Auto.as_str());
+        }
+        if let Some(why) = self.why_asynchronous().filter(|_| !status.is_sync) {
+            out.add("async_reason", why.reason.to_string());
+            out.add("async_detail", why.detail);
+            out.add("async_remedy", why.remedy);
+        }
         if let Some(pending) = status.pending_mode {
             out.add("replication_mode_pending", pending.as_str());
         }

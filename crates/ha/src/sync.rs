@@ -1,8 +1,9 @@
-//! `replication-mode sync` on a data node: what workers share with the thread that runs [`SyncDriver`].
+//! Sync mode on a data node: what workers share with the thread that runs [`SyncDriver`].
 //!
 //! The role and the tenure are separate. A node may be a master by role after a restart or in a switchover, but it serves
 //! only while the group's record appoints it.
 
+mod auto;
 mod calls;
 mod driver;
 mod file;
@@ -17,7 +18,7 @@ pub use file::{DataFile, SyncFile};
 
 use crate::{Ha, State, lock};
 use config::{Config, ReplicationMode};
-use membership::{Id, Poll, Reason, Report, Trouble};
+use membership::{Call, Id, Poll, Promotion, Reason, Report, Trouble};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
@@ -42,6 +43,12 @@ pub enum Access {
     Refuse,
     /// Another node is the master.
     Redirect,
+    /// It is switching `auto` on, which takes a second at most.
+    Pause,
+    /// It cannot commit, and may be cut off. Routers are refused, and other clients wait until that is clear.
+    Unconfirmed,
+    /// It is cut off. Routers are refused, and other clients disconnected, so that they look for the successor.
+    CutOff,
 }
 
 #[derive(Debug)]
@@ -55,6 +62,12 @@ enum Event {
     AcceptLoss,
     /// An operator has taken this node out of its group.
     Leave,
+    /// An operator wants this member to be the master.
+    TakeOver,
+    /// An operator wants this master to serve without its voters.
+    SwitchOff,
+    /// From another data node of the group.
+    Call(Box<Call>),
     /// The process is ending, and this file has every write that it acknowledged.
     Stopping(DataFile),
     /// A write of one of the driver's files has ended.
@@ -92,6 +105,15 @@ struct Published {
     group_name: String,
     was_master: bool,
     settled_loss: Option<file::Loss>,
+    /// See [`Agent::is_auto`](membership::Agent::is_auto).
+    is_auto: bool,
+    is_entering: bool,
+    promotion: Promotion,
+    /// It is the master, and its voters can commit.
+    can_amend: bool,
+    is_masterless: bool,
+    /// See [`Agent::why_asynchronous`](membership::Agent::why_asynchronous).
+    why_asynchronous: Option<Trouble>,
 }
 
 /// The shared state. Its locks are leaves.
@@ -103,6 +125,7 @@ pub(crate) struct SyncSide {
     /// Replicas that began a handshake lately: when, and whether they hold a record.
     callers: Mutex<BTreeMap<String, (MonoMs, bool)>>,
     calls: Mutex<calls::Received>,
+    auto: auto::Shared,
     /// `sync-min-copies` has been 1 since the driver last cleared this.
     resets_minimum: AtomicBool,
     /// See [`Ha::set_voters`].
@@ -127,7 +150,8 @@ pub(crate) struct SyncSide {
 impl SyncSide {
     #[inline]
     fn access(&self) -> Access {
-        [Access::Hold, Access::Serve, Access::ServeReads, Access::Refuse, Access::Redirect]
+        use Access::*;
+        [Hold, Serve, ServeReads, Refuse, Redirect, Pause, Unconfirmed, CutOff]
             [usize::from(self.access.load(SeqCst))]
     }
 
@@ -152,7 +176,7 @@ impl SyncSide {
     fn send(&self, event: Event) {
         let mut inbox = lock(&self.inbox);
         if inbox.len() >= INBOX_MAX {
-            inbox.retain(|event| !matches!(event, Event::Poll(..) | Event::Bus(..)));
+            inbox.retain(|event| !matches!(event, Event::Poll(..) | Event::Bus(..) | Event::Call(_)));
         }
         inbox.push(event);
         drop(inbox);
@@ -204,8 +228,26 @@ impl State {
 
     /// The error for a command that sync mode refuses.
     pub fn sync_refusal(&self) -> String {
+        self.refusal_with("NOREPLICAS")
+    }
+
+    /// The same for a client that is no router. Under `auto`, a master that is not appointed yet gives the error that libraries
+    /// expect from a starting server, and retry.
+    pub fn sync_refusal_for_client(&self, is_cluster: bool) -> String {
+        let is_starting = {
+            let shown = lock(&self.sync.published);
+            shown.is_auto && shown.appointment.is_none()
+        };
+        match (is_starting, is_cluster) {
+            (false, _) => self.sync_refusal(),
+            (true, false) => self.refusal_with("LOADING"),
+            (true, true) => self.refusal_with("CLUSTERDOWN"),
+        }
+    }
+
+    fn refusal_with(&self, code: &str) -> String {
         let trouble = lock(&self.sync.published).trouble.clone().unwrap_or_default();
-        format!("NOREPLICAS {}: {} {}", trouble.reason, trouble.detail, trouble.remedy)
+        format!("{code} {}: {} {}", trouble.reason, trouble.detail, trouble.remedy)
     }
 
     /// False for a replica that its master may have left behind: it has been removed, or would not hear of it.
@@ -297,13 +339,23 @@ impl Ha<'_> {
         self.is_replica() && self.repl.is_link_up() && lock(&self.sync.published).is_removable
     }
 
+    /// Whether sync mode is in force. The gate is also closed while a master pauses to switch it on.
+    pub(crate) fn is_sync_in_force(&self) -> bool {
+        self.in_sync().is_on() && !lock(&self.sync.published).is_entering
+    }
+
+    /// Why this master is asynchronous under `auto`.
+    pub(crate) fn why_asynchronous(&self) -> Option<Trouble> {
+        lock(&self.sync.published).why_asynchronous.clone()
+    }
+
     /// The mode that this node is switching to, and how it stands unless sync mode does not concern it.
     pub(crate) fn sync_status(&self, is_on: bool) -> (Option<ReplicationMode>, Option<SyncStatus>) {
         let shown = lock(&self.sync.published).clone();
         // A proposal cannot be withdrawn, so it is still pending after the setting has been changed back.
-        let mut coming =
-            [self.plane.config().replication_mode].into_iter().chain(shown.proposed_mode);
-        let pending = coming.find(|next| (*next == ReplicationMode::Sync) != is_on);
+        let coming = [self.plane.config().replication_mode].into_iter().chain(shown.proposed_mode);
+        let pending = (coming.filter(|next| *next != ReplicationMode::Auto))
+            .find(|next| (*next == ReplicationMode::Sync) != is_on);
         let applies = is_on || pending.is_some() || shown.trouble.is_some();
         (pending, applies.then(|| self.judge_sync(shown)))
     }

@@ -1,5 +1,6 @@
 //! A data node's part in its group. The timers here affect availability only: [`Proposer`] refuses what is unsafe.
 
+mod auto;
 mod election;
 mod founding;
 mod lapse;
@@ -10,6 +11,7 @@ mod seats;
 mod status;
 mod waking;
 
+pub use auto::{AutoFacts, Distance, GIVE_UP_MS, Promotion};
 pub use founding::Mandate;
 pub use status::Service;
 
@@ -59,6 +61,8 @@ pub struct Facts {
     pub is_serving: bool,
     /// It is handing over or shutting down, and should not campaign.
     pub is_leaving: bool,
+    /// It is shutting down.
+    pub is_stopping: bool,
     /// The offsets that connected replicas have acknowledged, by incarnation.
     pub acks: BTreeMap<Id, u64>,
     /// The replicas that lack an offset which another has acknowledged: that offset, and the milliseconds beyond their usual delay.
@@ -101,6 +105,8 @@ pub struct Facts {
     pub settings: Option<[u64; 3]>,
     /// Slots and migrations.
     pub moves: Moves,
+    /// What only `replication-mode auto` needs.
+    pub auto: AutoFacts,
 }
 
 /// See the module's documentation.
@@ -113,6 +119,8 @@ pub struct Agent {
     facts: Facts,
     /// The last poll of each reachable voter, by name.
     polls: BTreeMap<String, Poll>,
+    /// When each of those voters last polled.
+    polled_at: BTreeMap<String, MonoMs>,
     /// The last poll of each reachable voter of another group.
     foreign: BTreeMap<String, Poll>,
     /// The other nodes, by incarnation.
@@ -121,6 +129,7 @@ pub struct Agent {
     election: Election,
     founding: Founding,
     members: Members,
+    auto: auto::Auto,
     /// The last tenure under which this node has served.
     served: Option<Ballot>,
     /// This process's own stalls.
@@ -147,6 +156,8 @@ impl Agent {
     /// A node that has loaded its data.
     pub fn new(now: MonoMs, proposer: Proposer, prng: Prng) -> Agent {
         Agent {
+            auto: auto::Auto::new(&proposer),
+            polled_at: BTreeMap::new(),
             proposer,
             prng,
             now,
@@ -173,7 +184,8 @@ impl Agent {
     /// The newest record that counts, unless the group is known to be asynchronous.
     pub fn record(&self) -> Option<&Record> {
         let is_on = self.proposer.committed().is_some_and(|record| record.is_on);
-        let newest = self.proposer.newest().filter(|record| is_on || record.is_on)?;
+        let counts = |record: &&Record| is_on || (record.is_on && !self.ignores_entry(record));
+        let newest = self.proposer.newest().filter(counts)?;
         let basis =
             self.election.basis.as_ref().filter(|(passed_over, _)| *passed_over == newest.stamp());
         Some(basis.map_or(newest, |(_, basis)| basis))
@@ -197,21 +209,24 @@ impl Agent {
 
     /// Whether the node takes part in the protocol.
     pub fn is_active(&self) -> bool {
-        self.facts.wants_sync || self.record().is_some()
+        self.facts.wants_sync || self.record().is_some() || self.may_enter()
     }
 
     /// Takes a voter's poll, and returns its order if that is still valid.
     pub fn handle_poll(&mut self, poll: Poll) -> Option<Order> {
         let group =
             poll.committed.as_ref().filter(|record| record.is_on).map(|record| record.group);
-        if self.group().zip(group).is_some_and(|(ours, its)| ours != its) {
+        if self.group().zip(group).is_some_and(|(ours, its)| ours != its) || self.stays_out(&poll) {
             let order = poll.order.filter(|order| *order == Order::AcceptLoss);
             self.polls.remove(&poll.from);
             self.foreign.insert(poll.from.clone(), poll);
             return order;
         }
         self.foreign.remove(&poll.from);
-        self.proposer.handle_vote(&poll.vote);
+        self.polled_at.insert(poll.from.clone(), self.now);
+        if !self.defers_votes() {
+            self.proposer.handle_vote(&poll.vote);
+        }
         poll.committed.iter().for_each(|record| self.proposer.learn(record));
         let tenure = self.proposer.tenure();
         // A changed report makes the voters poll.
@@ -245,6 +260,7 @@ impl Agent {
     /// Forgets the voters that cannot be reached any more.
     pub fn retain_voters(&mut self, is_reachable: impl Fn(&str) -> bool) {
         self.polls.retain(|name, _| is_reachable(name));
+        self.polled_at.retain(|name, _| is_reachable(name));
         self.foreign.retain(|name, _| is_reachable(name));
     }
 
@@ -270,7 +286,7 @@ impl Agent {
     /// Does what is due.
     pub fn step(&mut self, now: MonoMs, facts: Facts) {
         let pause = now.since(self.now);
-        if self.is_active() {
+        if self.facts.wants_sync || self.record().is_some() {
             self.stalls.note_step(pause);
         }
         // Before a new tenure can begin: the facts are about the last step's.
@@ -281,7 +297,9 @@ impl Agent {
         }
         self.merge_rosters();
         self.watch_voters();
-        self.tend_election();
+        if !self.tend_auto() {
+            self.tend_election();
+        }
         self.tend_members(pause);
         let summary = self.summarize();
         if summary != self.summary {
@@ -291,7 +309,7 @@ impl Agent {
 
     /// Whether a change is under way that the next step may complete.
     pub fn is_busy(&self) -> bool {
-        self.members.is_busy() || self.election.is_busy(self.now)
+        self.members.is_busy() || self.election.is_busy(self.now) || self.is_entering()
     }
 
     /// Whether every node reports to this voter. In a cluster, a former voter may still relay a process that has ended.
@@ -374,6 +392,12 @@ impl Agent {
             needs_successor: self.needs_successor(),
             survivor: facts.survivor.clone(),
             settings: facts.settings,
+            is_auto: facts.auto.is_set,
+            cannot_join: facts.auto.cannot_join,
+            is_newcomer: self.is_newcomer(),
+            gives_up: self.gives_up(),
+            is_detached: facts.auto.is_detached,
+            boot_id: facts.auto.boot_id.clone().filter(|_| facts.auto.is_set),
         }
     }
 
@@ -403,8 +427,7 @@ impl Agent {
             request: self.proposer.request().filter(|_| is_saved),
             is_active: self.is_active(),
             trouble: self.trouble(),
-            callers: Vec::new(),
-            strays: Vec::new(),
+            ..Report::default()
         }
     }
 }

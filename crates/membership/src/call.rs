@@ -3,7 +3,7 @@
 //! It calls every voter and data node that it remembers. That is how new sentinels find it, and what keeps an empty node at
 //! one of these addresses from founding a second group.
 
-use crate::{Id, Record};
+use crate::{Ballot, Id, Record};
 use serde::{Deserialize, Serialize};
 
 /// A node calls once most voters have not polled it for this long. They poll every second.
@@ -19,6 +19,10 @@ const _: () = assert!(OVERDUE_MS + CALL_MS < LISTEN_MS);
 
 /// The error with which a group that has stopped for the caller's answers a call.
 pub const SPLIT_REPLY: &str = "OTHERGROUP A second sync group was founded here, and has stopped.";
+/// The error with which a node answers a call about a record that has been switched off. The newer record follows.
+pub const OFF_REPLY: &str = "SYNCOFF ";
+/// The error with which an asynchronous master answers a call about a record that it has never had.
+pub const NO_RECORD_REPLY: &str = "UNKNOWNGROUP This master does not have that sync record.";
 
 /// From a data node to a sentinel or another data node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +40,14 @@ pub struct Call {
     pub generation: u64,
     /// It holds a member's data, and its voters have been gone for longer than a restart takes.
     pub is_survivor: bool,
+    /// Its record is under `replication-mode auto`.
+    pub is_auto: bool,
+    /// The ballot of the newest record that it knows to be committed.
+    pub floor: Ballot,
+    /// Its incarnations that nobody needs to wait for any more; see [`Proposer::release`](crate::Proposer::release).
+    pub released: Vec<Id>,
+    /// If it is that record's master and follows nobody: whether it still has its data.
+    pub master_has_data: Option<bool>,
 }
 
 impl Call {

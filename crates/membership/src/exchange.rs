@@ -47,6 +47,8 @@ pub struct Peer {
     pub is_gone: bool,
     /// Its address, if it is another make of server.
     pub foreign: Option<String>,
+    /// It is a master that has slots.
+    pub is_master: bool,
 }
 
 /// Something that nodes may share.
@@ -172,14 +174,21 @@ impl Exchange {
         self.peers.values().filter_map(|peer| peer.foreign.as_deref()).collect()
     }
 
+    /// How many masters have slots.
+    pub fn masters(&self) -> usize {
+        self.peers.values().filter(|peer| peer.is_master).count()
+    }
+
     /// The nodes that should vote for this shard: in as many zones, hosts and shards as possible, and then those that do.
-    pub fn wanted_voters(&self, record: Option<&Record>) -> Vec<String> {
+    /// Under `auto` only masters do, so that the shard survives whatever the cluster does.
+    pub fn wanted_voters(&self, record: Option<&Record>, is_auto: bool) -> Vec<String> {
         let is_seated = |name: &String| {
             record.is_some_and(|record| record.seats().any(|seat| seat.name == *name))
         };
         let mut pool: Vec<(&String, &Peer)> = self
             .peers
             .iter()
+            .filter(|(_, peer)| peer.is_master || !is_auto)
             .filter(|(name, peer)| {
                 !peer.is_gone && peer.foreign.is_none() && (peer.link.is_some() || is_seated(name))
             })
@@ -260,7 +269,7 @@ impl Exchange {
         {
             self.announce(now, record);
         }
-        self.send_polls(down_after_ms);
+        self.send_polls(down_after_ms, !report.summary.is_master);
         std::mem::take(&mut self.outbox)
     }
 
@@ -269,7 +278,7 @@ impl Exchange {
         let seated = records.flat_map(Record::seats).map(|seat| &seat.name);
         let mut names: BTreeSet<String> =
             seated.chain(self.nodes_of(self.shard())).cloned().collect();
-        names.extend(self.wanted_voters(agent.record()));
+        names.extend(self.wanted_voters(agent.record(), agent.is_auto()));
         // A former voter would relay an outdated summary, so it is kept informed until its connection ends.
         names.extend(self.sent.keys().cloned());
         for name in names {
@@ -304,7 +313,7 @@ impl Exchange {
         }
     }
 
-    fn send_polls(&mut self, down_after_ms: u64) {
+    fn send_polls(&mut self, down_after_ms: u64, is_replica: bool) {
         let is_heard = |name: &String, client: &Client| {
             self.peers
                 .get(name)
@@ -321,7 +330,9 @@ impl Exchange {
             });
             let roster = others.filter_map(|(_, other)| other.summary.clone()).collect();
             let Some(poll) = self.voters.poll(&client.shard, roster) else { continue };
-            let poll = Poll { from: self.me.clone(), to: name.clone(), down_after_ms, ..poll };
+            let is_settled = is_replica && client.shard == self.shard();
+            let poll =
+                Poll { from: self.me.clone(), to: name.clone(), down_after_ms, is_settled, ..poll };
             if client.told.as_ref() != Some(&poll) {
                 due.push(poll);
             }
@@ -383,7 +394,7 @@ mod tests {
             }
             let mut exchange = Exchange::new(MonoMs(0), Voters::default(), Prng::new(1));
             exchange.set_peers(MonoMs(0), peers.keys().next().unwrap().clone(), peers.clone());
-            let voters = exchange.wanted_voters(None);
+            let voters = exchange.wanted_voters(None, false);
             for zone in ["0", "1", "2"] {
                 let lost = voters.iter().filter(|name| peers[*name].zone == zone).count();
                 assert!(2 * lost < voters.len(), "{voters:?} of {peers:?}");

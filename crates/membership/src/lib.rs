@@ -1,4 +1,4 @@
-//! Decides who is master and whose acknowledgement a write needs under `replication-mode sync`.
+//! Decides who is master and whose acknowledgement a write needs in sync mode, and when `replication-mode auto` uses that mode.
 //!
 //! Each group has one [`Record`]. *Voters* (sentinels, or some nodes of a cluster) store it, and data nodes change it by
 //! Paxos. **Every member of the last committed record, and of each later proposal, holds every acknowledged write.**
@@ -39,9 +39,9 @@ mod trouble;
 mod vote;
 mod voters;
 
-pub use agent::{Agent, Facts, Mandate, Service};
+pub use agent::{Agent, AutoFacts, Distance, Facts, GIVE_UP_MS, Mandate, Promotion, Service};
 pub use auto_timeout::AutoTimeout;
-pub use call::{CALL_MS, CALL_VALID_MS, Call, OVERDUE_MS, SPLIT_REPLY};
+pub use call::{CALL_MS, CALL_VALID_MS, Call, NO_RECORD_REPLY, OFF_REPLY, OVERDUE_MS, SPLIT_REPLY};
 pub use exchange::{Envelope, Exchange, Peer};
 pub use ledger::{Export, Import, Ledger, Moves, Slots};
 pub use message::{Order, Poll, Report, Summary, decode, encode};

@@ -3,6 +3,7 @@
 use crate::{Ballot, Id, Journal, Member, Record, Request, Trouble, Vote};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::ops::Not;
 
 /// Far above a record with the most fragmented slots.
 const BYTES_MAX: usize = 16 << 20;
@@ -43,7 +44,7 @@ pub struct Summary {
     pub is_chosen: bool,
     /// It has given up its tenure for such a target.
     pub hands_over: bool,
-    /// A tenure under which it has served, and no longer answers even reads. Older voters do not relay it.
+    /// A tenure under which it has served, and no longer answers even reads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped: Option<Ballot>,
     /// Its journal, while it is sealed.
@@ -54,30 +55,43 @@ pub struct Summary {
     pub is_volatile: bool,
     /// Its state file cannot be saved.
     pub cannot_save: bool,
-    /// It would be a poor master, and lets the other members go first. Older voters do not relay it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// It would be a poor master, and lets the other members go first.
+    #[serde(skip_serializing_if = "Not::not")]
     pub is_impaired: bool,
-    /// Its process stalls again and again. Older voters do not relay it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Its process stalls again and again.
+    #[serde(skip_serializing_if = "Not::not")]
     pub keeps_stalling: bool,
     /// It is the master, and that blocks the group.
     pub needs_successor: bool,
     /// The address of a caller that [outranks](crate::Call::outranks) this group.
     pub survivor: Option<String>,
-    /// The stamp of its `group-settings`, which outlast its data. Older voters do not relay it.
+    /// The stamp of its `group-settings`, which outlast its data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<[u64; 3]>,
+    /// Its configuration says `replication-mode auto`.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_auto: bool,
+    /// It may be promoted, but a lasting cause keeps it from being a member.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub cannot_join: bool,
+    /// It started without data or record, while a member was absent. So it may be that member's replacement.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_newcomer: bool,
+    /// It finds that the group should go on without its absent members.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub gives_up: bool,
+    /// An operator's REPLICAOF has taken it out of the group.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_detached: bool,
+    /// Identifies its kernel.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub boot_id: Option<String>,
 }
 
 impl Summary {
     /// Whether this node holds everything that a member has acknowledged.
     pub fn holds(&self, member: &Member) -> bool {
         member.node == self.member.node && self.covers.contains(&member.incarnation)
-    }
-
-    /// Whether its settings let this node become master. Older releases say so only through `priority`.
-    pub fn is_promotable(&self) -> bool {
-        self.may_lead || self.priority.is_some()
     }
 
     /// Whether this node has no data, and cannot have left any on a disk.
@@ -106,6 +120,8 @@ pub struct Report {
     pub callers: Vec<String>,
     /// Addresses of new replicas that follow it because it was the master.
     pub strays: Vec<String>,
+    /// How many replicas follow it. A sentinel looks for new ones when this changes.
+    pub replicas: usize,
 }
 
 /// An operator's command, passed on by a sentinel.
@@ -156,6 +172,17 @@ pub struct Poll {
     /// The other sentinels' addresses, which may be newer than the record's.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<String>,
+    /// It knows the rules of `replication-mode auto`.
+    pub supports_auto: bool,
+    /// It takes this node for the master, and no election that it has voted in can still promote another. In a cluster:
+    /// it is a replica in this node's shard.
+    pub is_settled: bool,
+    /// The answering replicas that it would promote, and that cannot take part in `auto`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unsupported: Vec<String>,
+    /// Identifies its kernel.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub boot_id: Option<String>,
 }
 
 impl Poll {

@@ -15,10 +15,12 @@
 //!
 //! The caller keeps these rules:
 //!
-//! 1. The [`Journal`]'s proposals and seal are on disk before anybody hears of them.
+//! 1. The [`Journal`]'s proposals, seal and releases are on disk before anybody hears of them.
 //! 2. A master acknowledges only what all of [`Proposer::awaited`] have applied.
 //! 3. Before it proposes a new member, it starts to wait for it and then sees it reach the end of the log.
 //! 4. A node follows only a master whose tenure is at least [`Proposer::floor`].
+
+mod auto;
 
 use crate::{Ballot, Id, Member, Record, Request, Seat, Vote};
 use serde::{Deserialize, Serialize};
@@ -35,6 +37,12 @@ pub struct Journal {
     pub proposed: Vec<Record>,
     /// It builds on no record below this ballot, unless all members seal again.
     pub seal: Ballot,
+    /// The incarnations that it has given up with [`Proposer::release`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub given_up: Vec<Id>,
+    /// The other members' incarnations that they have given up.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub released: BTreeSet<Id>,
 }
 
 /// Some voters, each with the record that it has stored if that may be newer than the committed one.
@@ -166,7 +174,8 @@ impl Proposer {
 
     /// The incarnations whose acknowledged writes this node holds.
     pub fn covers(&self) -> impl Iterator<Item = Id> {
-        self.stands_in_for.iter().copied().chain([self.me.incarnation])
+        let is_kept = |id: &Id| !self.journal.given_up.contains(id) || waived!(ReleaseForGood);
+        self.stands_in_for.iter().copied().chain([self.me.incarnation]).filter(is_kept)
     }
 
     /// Whether this node holds everything that a member has acknowledged.
@@ -183,7 +192,7 @@ impl Proposer {
             .filter(|_| !waived!(AwaitCommitted) || self.journal.proposed.is_empty())
             .chain(proposed)
             .flat_map(|record| &record.members)
-            .filter(|member| member.incarnation != self.me.incarnation)
+            .filter(|member| member.incarnation != self.me.incarnation && !self.is_released(member))
     }
 
     /// The ballot of the attempt or proposal in progress.
@@ -276,6 +285,7 @@ impl Proposer {
             return;
         }
         self.journal.proposed.retain(|record| record.stamp() > committed.stamp());
+        self.forget_old_releases();
         let is_own = matches!(&self.phase, Phase::Writing { record, .. } if record.stamp() == committed.stamp());
         self.tenure =
             (is_own && committed.is_on && committed.master().is_some()).then_some(committed.ballot);
@@ -284,8 +294,8 @@ impl Proposer {
         }
     }
 
-    /// Whether another node's record is the first to commit while this node is founding too. ACCEPT-LOSS and older releases
-    /// read nothing first, so the proposal may have the higher ballot without the other's writes. It has acknowledged nothing.
+    /// Whether another node's record is the first to commit while this node is founding too. ACCEPT-LOSS reads
+    /// nothing first, so the proposal may have the higher ballot without the other's writes. It has acknowledged nothing.
     fn has_lost_founding_to(&self, committed: &Record) -> bool {
         let (known, proposed) = (self.committed(), &self.journal.proposed);
         committed.is_on
@@ -389,6 +399,7 @@ impl Proposer {
                 let records = open.chain(self.committed()).chain([newest]);
                 records
                     .flat_map(|record| &record.members)
+                    .filter(|member| !self.is_released(member))
                     .all(|member| sealed.contains_key(&member.node) || waived!(SealAllMembers))
             }
             Phase::Idle | Phase::Surveying { .. } | Phase::Writing { .. } => false,
@@ -398,7 +409,9 @@ impl Proposer {
 
     /// Version 0 of the attempt's ballot, with the contents that were read.
     fn successor(&self) -> Option<Record> {
-        let mut record = Record { ballot: self.attempt()?, version: 0, ..self.read()?.clone() };
+        let read = self.read().filter(|it| !self.is_open_entry(it) || waived!(SkipOpenEntry))?;
+        let mut record =
+            Record { ballot: self.attempt()?, version: 0, is_entry: false, ..read.clone() };
         if let Phase::Sealing { voters, .. } = &self.phase {
             (record.voters, record.next_voters) = (voters.clone(), Vec::new());
         }
@@ -450,6 +463,7 @@ impl Proposer {
         let Some(old) = self.committed().filter(|_| is_free) else { return false };
         let mut record = old.clone();
         change(&mut record);
+        record.is_entry = false;
         if !old.next_voters.is_empty() {
             (record.voters, record.next_voters) = (old.next_voters.clone(), Vec::new());
         }
@@ -481,15 +495,18 @@ impl Proposer {
         }
     }
 
-    /// Proposes a first record with this node as the only member. False unless a quorum has answered the survey, so that no
-    /// rival has committed under a lower ballot, or still can.
+    /// Whether a quorum of this record's voters has answered the survey, so that no rival has committed under a lower ballot,
+    /// or still can.
+    pub fn has_surveyed(&self, contents: &Record) -> bool {
+        matches!(&self.phase, Phase::Surveying { promised, .. }
+            if self.is_quorum(contents, promised) || waived!(SurveyFirst))
+    }
+
+    /// Proposes a first record with this node as master. False unless it [has surveyed](Proposer::has_surveyed). The record's
+    /// other members must have every write that this node has acknowledged.
     pub fn found_first(&mut self, contents: Record) -> bool {
-        let Phase::Surveying { ballot, promised } = &self.phase else { return false };
-        let is_read = self.is_quorum(&contents, promised) || waived!(SurveyFirst);
-        if is_read {
-            self.write_alone(*ballot, contents);
-        }
-        is_read
+        let ballot = self.attempt().filter(|_| self.has_surveyed(&contents));
+        ballot.map(|ballot| self.write_first(ballot, contents)).is_some()
     }
 
     /// Starts a new generation, at least `generation`, with this node as the only member. Nothing is read, so this promises
@@ -497,7 +514,7 @@ impl Proposer {
     pub fn found(&mut self, generation: u64, accepts_loss: bool, contents: Record) {
         let ballot = self.next_generation(generation);
         let loss_epoch = if accepts_loss { ballot.epoch } else { 0 };
-        self.write_alone(ballot, Record { loss_epoch, ..contents });
+        self.write_first(ballot, Record { loss_epoch, ..contents });
     }
 
     fn next_generation(&mut self, at_least: u64) -> Ballot {
@@ -505,9 +522,9 @@ impl Proposer {
         self.next_ballot()
     }
 
-    fn write_alone(&mut self, ballot: Ballot, contents: Record) {
-        let members = vec![self.me.clone()];
-        self.write(Record { ballot, version: 0, members, is_on: true, ..contents });
+    fn write_first(&mut self, ballot: Ballot, mut contents: Record) {
+        contents.members.insert(0, self.me.clone());
+        self.write(Record { ballot, version: 0, is_on: true, ..contents });
     }
 
     fn write(&mut self, record: Record) {

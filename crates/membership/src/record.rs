@@ -2,6 +2,7 @@
 
 use crate::Ledger;
 use serde::{Deserialize, Serialize};
+use std::ops::Not;
 
 /// A random identifier.
 pub type Id = u64;
@@ -47,7 +48,7 @@ pub struct Seat {
 
 /// What the voters agree on.
 ///
-/// Older releases drop the fields that they do not know. So a new field's default must be safe, and records are compared by
+/// A release drops the fields that it does not know. So a new field's default must be safe, and records are compared by
 /// their stamps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Record {
@@ -67,7 +68,7 @@ pub struct Record {
     pub is_on: bool,
     /// `sync-min-copies`; 0 for `auto`.
     pub min_copies: u32,
-    /// Three nodes have been members together for a minute.
+    /// Three nodes have been members together.
     pub had_three: bool,
     /// The last epoch that began without a complete copy; 0 for none.
     pub loss_epoch: u64,
@@ -79,6 +80,15 @@ pub struct Record {
     /// A node without data founded this generation on its own.
     #[serde(default)]
     pub began_empty: bool,
+    /// The rules of `replication-mode auto` apply, and decide on `is_on`.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_auto: bool,
+    /// It switches `auto` on. Its proposer may withdraw it, so nobody builds on it without knowing that it is committed.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_entry: bool,
+    /// Under `auto`, the nodes that may be promoted but cannot be members, such as distant replicas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excluded: Vec<Id>,
 }
 
 impl Record {
@@ -123,7 +133,7 @@ impl Record {
     /// The fewest members with which writes are accepted.
     pub fn minimum(&self) -> usize {
         match self.min_copies {
-            0 => 1 + usize::from(self.had_three),
+            0 => 1 + usize::from(self.had_three && !self.is_auto),
             copies => copies as usize,
         }
     }

@@ -134,7 +134,8 @@ impl Voters {
     pub fn poll(&self, name: &str, roster: Vec<Summary>) -> Option<Poll> {
         let voter = self.get(name)?;
         let (vote, committed) = (voter.durable.clone(), voter.committed.clone());
-        Some(Poll { vote, committed, roster, cannot_save: self.has_failed, ..Poll::default() })
+        let cannot_save = self.has_failed;
+        Some(Poll { vote, committed, roster, cannot_save, supports_auto: true, ..Poll::default() })
     }
 
     /// The text to write, if a write is due. Answer with [`Voters::saved`].

@@ -134,7 +134,8 @@ impl DataPlane for Node {
             ClientOrder::Dismiss => self.dismiss_clients(),
             ClientOrder::CloseDismissed => self.tell_workers(|| Message::CutClients),
             ClientOrder::CloseStranded => self.close_stranded(),
-            ClientOrder::CloseListeners => self.close_listeners(),
+            ClientOrder::CloseListeners => self.close_listeners(true),
+            ClientOrder::CloseDirectListeners => self.close_listeners(false),
             ClientOrder::CloseOthers(except) => self.close_clients_of_master(except),
         }
     }

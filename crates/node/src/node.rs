@@ -187,8 +187,8 @@ impl Node {
         let ha = ha::State::new(now.mono(), &options.config, Arc::clone(&options.log));
         let access = Access::new(&options.config);
         let clients = match options.config.replication_mode {
-            config::ReplicationMode::Sync => Clients::with_distinct_ids(&options.run_id),
-            _ => Clients::default(),
+            config::ReplicationMode::Async => Clients::default(),
+            _ => Clients::with_distinct_ids(&options.run_id),
         };
         let group_settings =
             crate::group_settings::GroupSettings::new(&options.config, options.data_host.is_some());

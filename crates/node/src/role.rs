@@ -16,6 +16,9 @@ impl Node {
     pub(crate) fn take_message(&self, session: &Session, text: &[u8]) -> Option<String> {
         let message = Message::parse(text).filter(|_| self.sentinel().is_none())?;
         let may_demote = session.info.is_sentinel() && self.may_name_servers(&session.user);
+        if may_demote {
+            self.ha().note_own_sentinel(session.id());
+        }
         if let (true, Message::Poll(poll)) = (may_demote, &message) {
             return self.ha().answer_poll(session.id(), poll);
         }

@@ -15,6 +15,12 @@ pub fn open_direct(path: &std::path::Path) -> std::io::Result<File> {
     File::options().write(true).custom_flags(libc::O_DIRECT).open(path)
 }
 
+/// Identifies the running kernel, and so is the same in all containers of a host. Simulated hosts have none.
+pub fn boot_id() -> Option<String> {
+    if_simulated!(None);
+    Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned())
+}
+
 /// Memory for direct writes. It is one huge page where the kernel has one to give, and so lies in one piece: a disk is
 /// then handed one segment, not one for each 4 KiB. A virtual disk took 256 KiB in 95 us instead of 251 (December 2026).
 pub struct DiskBuffer(memmap2::MmapMut);

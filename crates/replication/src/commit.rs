@@ -17,6 +17,7 @@
 //!
 //! Source: redis 7.2 `server.c:beforeSleep`, `replication.c:processClientsWaitingReplicas`.
 
+mod distance;
 mod gate;
 mod in_sync;
 mod lag;
@@ -26,6 +27,7 @@ mod stamps;
 #[cfg(test)]
 mod tests;
 
+pub use distance::RoundTrips;
 pub use gate::Commit;
 pub use in_sync::{Copies, InSync};
 pub use lag::Behind;

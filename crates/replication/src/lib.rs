@@ -37,7 +37,7 @@ pub use master::{
     TYPES_CAPA, Transport, Upstream,
 };
 pub use replica::{
-    Activity, Binding, CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus,
+    Activity, Binding, Candidacy, CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus,
     MEMBER_CAPA, Place, ReplicaInput, ReplicaLink, ReplicaOfOutcome, ReplicaOptions, ReplicaOutput,
     SyncProgress, Whom,
 };

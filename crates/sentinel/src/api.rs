@@ -271,4 +271,6 @@ pub struct Options {
     pub requirepass: Option<String>,
     /// Tells whether a script path exists and may be executed; asked by SENTINEL SET.
     pub script_is_executable: fn(&str) -> bool,
+    /// Identifies the kernel, so that data nodes can tell which processes share a host.
+    pub boot_id: Option<String>,
 }

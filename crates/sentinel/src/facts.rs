@@ -65,6 +65,8 @@ pub(crate) struct Facts {
     pub is_sync: bool,
     /// That, or it is asked to be.
     pub wants_sync: bool,
+    /// It is set to `replication-mode auto`.
+    pub is_auto: bool,
     /// It takes the node at its master's address for a stranger, and keeps its data.
     pub refuses_stranger: bool,
 }
@@ -103,6 +105,7 @@ impl Facts {
                     (facts.is_sync, facts.wants_sync) = (true, true)
                 }
                 "replication_mode_pending" => facts.wants_sync = true,
+                "replication_mode_setting" => facts.is_auto = value == "auto",
                 "redoubt_version" => facts.is_redoubt = true,
                 "redoubt_group_id" => {
                     facts.takes_messages = true;

@@ -221,6 +221,9 @@ pub(crate) fn become_reconf_replicas(c: &mut Core, m: &mut Master) {
     let to = node.addr.clone();
     let node = &m.replicas[&chosen];
     c.replica_event(LogLevel::Warning, "+promoted-slave", m, node, "");
+    if !term.cause.is_planned() {
+        switch::announce_possible_loss(c, m);
+    }
     if crash_if(c, FAIL_AFTER_PROMOTION) {
         return;
     }

@@ -30,6 +30,9 @@ pub(crate) fn adopt_configuration(c: &mut Core, m: &mut Master, from: &str, to: 
     if let Some(peer) = m.peers.get(from) {
         c.peer_event(LogLevel::Warning, "+config-update-from", m, peer, "");
     }
+    if m.node.s_down.is_some() {
+        announce_possible_loss(c, m);
+    }
     switch_event(c, m, &to);
     call_reconfig_script(c, m, "observer", &m.node.addr.clone(), &to);
     switch_to(c, m, to, Some(from.to_string()));
@@ -54,6 +57,12 @@ pub(crate) fn correct_first_master(c: &mut Core, m: &mut Master) {
         call_reconfig_script(c, m, "observer", &m.node.addr.clone(), &to);
         switch_to(c, m, to, None);
     }
+}
+
+/// A replica has been promoted without a sync record, and without its master's word that it has every write.
+pub(crate) fn announce_possible_loss(c: &mut Core, m: &Master) {
+    let extra = format!(" #asynchronous failover in epoch {}", m.config_epoch);
+    c.master_event(LogLevel::Warning, "+possible-loss", m, &extra);
 }
 
 pub(crate) fn switch_event(c: &mut Core, m: &Master, to: &Addr) {

@@ -1,8 +1,9 @@
-//! A sentinel of a group under `replication-mode sync`.
+//! A sentinel of a group in sync mode.
 //!
 //! It leads no failover. It stores the group's record, says whether the master is down, and relays what the data nodes
 //! report; they elect the master among themselves. Then it tells clients and points the other nodes at the winner.
 
+mod auto;
 mod calls;
 mod orders;
 
@@ -80,6 +81,10 @@ pub(crate) struct Progress {
     /// A caller that outranks the group, and when it called.
     survivor: Option<(String, MonoMs)>,
     switchover: Option<orders::Switchover>,
+    /// The record was last seen on, under `auto`.
+    was_on: bool,
+    /// Since when no node has been seen with the tenure.
+    leaderless_since: Option<MonoMs>,
 }
 
 impl Sentinel {
@@ -149,7 +154,9 @@ pub(crate) fn is_unappointed(c: &mut Core, m: &Master) -> bool {
 
 /// Whether clients must not be sent to the master's address: what answers there may be a replica, or lack the data.
 pub(crate) fn withholds_master(c: &Core, m: &Master) -> bool {
-    if committed(c, m).is_some_and(|record| record.is_on) {
+    if committed(c, m).is_some_and(|record| record.is_on && record.is_auto) {
+        auto::withholds_master(c, m)
+    } else if committed(c, m).is_some_and(|record| record.is_on) {
         m.sync.confirmed.as_ref() != Some(&m.node.runid) || c.link(m.node.link).proof.is_some()
     } else {
         // A master that waits for the first record refuses commands, and tells why.
@@ -179,9 +186,10 @@ fn is_unheard(c: &Core, node: &Node) -> bool {
 pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Value) {
     let has_record = committed(c, m).is_some_and(|record| record.is_on);
     let (name, has_leader) = (m.name.clone(), leads(c, m, &m.node));
+    let mut report = reply.as_bytes().and_then(|text| membership::decode::<Report>(text).ok());
+    report.iter_mut().for_each(|report| auto::screen(c, m, which, report));
     let Some(node) = which.node_mut(m) else { return };
     let before = node.sync.report.take().map(|(_, report)| report).unwrap_or_default();
-    let report = reply.as_bytes().and_then(|text| membership::decode::<Report>(text).ok());
     (node.sync.foreign, node.sync.has_moved) = (None, false);
     let Some((conn, report)) = c.link(node.link).cmd.conn().zip(report) else { return };
     let may_belong = identity::is_checked(c, node)
@@ -192,7 +200,7 @@ pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Valu
         return;
     }
     let outline = |report: &Report| {
-        (report.group, report.summary.is_master, report.summary.tenure, report.is_active)
+        (report.group, report.summary.is_master, report.summary.tenure, report.is_active, report.replicas)
     };
     if outline(&report) != outline(&before) || report.callers != before.callers {
         node.info_conn = None;
@@ -221,8 +229,9 @@ pub(crate) fn discover(c: &mut Core, m: &mut Master, address: &str, is_caller: b
 /// Follows the record. It runs before the master is judged.
 pub(crate) fn observe(c: &mut Core, m: &mut Master) {
     announce(c, m);
-    let Some(record) = committed(c, m).filter(|_| is_on(c, m)).cloned() else {
-        (m.sync.unappointed_since, m.sync.followed) = (None, None);
+    auto::observe(c, m);
+    let Some(record) = committed(c, m).filter(|record| record.is_on).cloned() else {
+        (m.sync.unappointed_since, m.sync.followed, m.sync.leaderless_since) = (None, None, None);
         if m.node.role == Role::Master && !m.node.facts.is_sync {
             m.sync.confirmed = Some(m.node.runid.clone());
         }
@@ -233,6 +242,7 @@ pub(crate) fn observe(c: &mut Core, m: &mut Master) {
         crate::failover::become_idle_superseded(c, m);
     }
     let leader = find(m, |node| leads(c, m, node));
+    m.sync.leaderless_since = m.sync.leaderless_since.or(Some(c.now())).filter(|_| leader.is_none());
     if leader.is_none() {
         for member in &record.members {
             if !m
@@ -397,7 +407,8 @@ fn trouble(c: &Core, m: &Master) -> Option<Trouble> {
 
 /// Polls the nodes that have news, or for which there is some.
 pub(crate) fn poll_due(c: &mut Core, m: &mut Master) {
-    if !is_on(c, m) && !m.nodes().any(|node| node.facts.wants_sync || node.sync.has_rung) {
+    let is_asked_for = m.nodes().any(|node| node.facts.wants_sync || node.sync.has_rung);
+    if !is_on(c, m) && !is_asked_for && !auto::wants_polls(c, m) {
         return;
     }
     c.voters.open(&m.name, || c.prng.next_u64());
@@ -432,7 +443,7 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
         // A stranger would adopt the record. An empty poll only asks who it is.
         return node.identity.stranger.map(|_| Poll::default());
     }
-    if is_bystander(m, node) {
+    if is_bystander(c, m, node) {
         return None;
     }
     let others = m.nodes().filter(|other| other.link != node.link);
@@ -462,16 +473,20 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
         peers: (m.peers.values())
             .map(|peer| format!("{}:{}", peer.addr.announced(c.hostnames()), peer.addr.port))
             .collect(),
+        is_settled: node.link == m.node.link && auto::is_settled(c, m),
+        unsupported: auto::unsupported(c, m),
+        boot_id: c.options.boot_id.clone(),
         ..c.voters.poll(&m.name, roster)?
     })
 }
 
 /// Whether a server only follows. It is not polled, so it never learns the record, and is neither waited for nor promoted.
-fn is_bystander(m: &Master, node: &Node) -> bool {
-    m.machines.needs_consent
-        && !node.facts.wants_sync
-        && node.sync.report.is_none()
-        && m.machines.sentinel_beside(&node.addr).is_none()
+fn is_bystander(c: &Core, m: &Master, node: &Node) -> bool {
+    let is_left_out = match m.machines.needs_consent {
+        true => !node.facts.wants_sync && m.machines.sentinel_beside(&node.addr).is_none(),
+        false => m.nodes().any(|it| it.facts.is_auto) && auto::applies(c, m) && !auto::takes_part(node),
+    };
+    is_left_out && node.sync.report.is_none()
 }
 
 /// Points the other nodes at the appointed master. They check its tenure themselves, so no majority has to confirm this.
@@ -510,6 +525,7 @@ pub(crate) fn repoint(c: &mut Core, m: &mut Master) {
         if is_wrong
             && is_ready
             && !is_elected
+            && !auto::spares_detached(c, m, node)
             && order::may_repeat(c, node)
             && which.node_mut(m).is_some_and(|node| order::send(c, node, Some(&to)))
         {

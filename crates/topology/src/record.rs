@@ -124,6 +124,11 @@ impl Info {
     pub fn sync(&self) -> Option<SyncStatus> {
         SyncStatus::of(self)
     }
+
+    /// Why this master has not entered sync mode, if it is set to `auto`.
+    pub fn why_asynchronous(&self) -> Option<crate::Problem> {
+        crate::Problem::of_asynchronous(self)
+    }
 }
 
 /// A master, replica or sentinel as a sentinel lists it.

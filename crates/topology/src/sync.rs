@@ -27,6 +27,16 @@ impl Problem {
         })
     }
 
+    /// Why a master under `replication-mode auto` replicates asynchronously.
+    pub(crate) fn of_asynchronous(info: &Record) -> Option<Problem> {
+        Problem::new(["async_reason", "async_detail", "async_remedy"].map(|name| info.get(name)))
+    }
+
+    /// What such a master risks and what to do, to follow its name.
+    pub fn loss_warning(&self) -> String {
+        self.explain("replicates asynchronously, so a failover can lose writes")
+    }
+
     /// `what`, followed by the cause and the remedy.
     fn explain(&self, what: &str) -> String {
         let mut text = format!("{what} ({}).", self.reason);

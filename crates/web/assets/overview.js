@@ -41,6 +41,7 @@ function modeOf(state, group) {
     reason,
     detail,
     remedy,
+    whyAsync: info.async_reason && group.nodes.length > 1 && `${info.async_detail} ${info.async_remedy}`,
   };
 }
 
@@ -105,7 +106,7 @@ export function health(state) {
  * @param {number} index
  */
 function groupPanel(state, group, index) {
-  const { name, tone, copies, minimum, pending, lossEpoch, reason, detail, remedy } = modeOf(state, group);
+  const { name, tone, copies, minimum, pending, lossEpoch, reason, detail, remedy, whyAsync } = modeOf(state, group);
   const verdict = group.status ?? state.status;
   const headline = tone === "bad" ? "Writes are blocked" : pending ? `The change to ${pending} is pending` : "Degraded";
   const whole = databasesIn(state, group.slots);
@@ -124,6 +125,7 @@ function groupPanel(state, group, index) {
     ],
     ...findingBanners(group.status),
     !verdict && reason && h(`div.banner.${tone}`, {}, h("b", {}, `${headline} (${reason})`), h("p", {}, detail), h("p", {}, remedy)),
+    whyAsync && h("div.banner.warn", {}, h("b", {}, "A failover can lose writes"), h("p", {}, whyAsync)),
     !verdict && lossEpoch > 0 && h("p.banner.warn", {}, `Epoch ${lossEpoch} began with possible data loss.`),
     lastCopyBanner(state, group),
     settingsBanner(state, group),

@@ -1,4 +1,4 @@
-//! Findings about `replication-mode sync`.
+//! Findings about sync mode.
 
 use super::facts::{Finding, Grade, Group};
 use topology::{Address, VoterStatus};
@@ -32,6 +32,10 @@ pub fn findings(group: &Group) -> Vec<Finding> {
     let is_sync = group.nodes.iter().any(|node| node.is_master() && node.is_sync());
     for node in group.nodes.iter().filter(|node| node.trouble.is_none()) {
         let kind = if node.is_master() { "master" } else { "replica" };
+        // A master without replicas has no failover.
+        if let Some(why) = node.info.why_asynchronous().filter(|_| node.field("connected_slaves") != "0") {
+            add(Grade::Risk, kind, &node.addr, &why.loss_warning());
+        }
         let Some(sync) = node.info.sync() else {
             if is_sync && !node.is_master() {
                 let what =

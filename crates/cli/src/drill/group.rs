@@ -165,8 +165,9 @@ impl<'a> Group<'a> {
         } else if at > 0 {
             lines.push(format!("replicaof {} {}", first.ip(), first.port()));
         }
-        if self.options.mode() == Mode::Sync {
-            lines.push("replication-mode sync".into());
+        // Other servers do not know the directive.
+        if self.options.server.as_deref().is_none_or(super::process::is_redoubt) {
+            lines.push(format!("replication-mode {}", self.options.mode().word()));
         }
         lines.extend_from_slice(&self.options.config);
         lines.join("\n")

@@ -70,7 +70,7 @@ pub fn master_of(group: &Group<'_>, shard: usize, mode: Mode) -> io::Result<usiz
     let (master, of_master) = master.ok_or_else(|| io::Error::other("no node is a master"))?;
     for (at, info) in &reports {
         let node = &group.nodes[*at];
-        if mode == Mode::Sync {
+        if mode != Mode::Async {
             let sync = info.sync();
             let warning =
                 sync.as_ref().and_then(SyncStatus::warning).unwrap_or("is not in sync".into());

@@ -73,7 +73,7 @@ fn run(options: &Options) -> io::Result<ExitCode> {
 
     let has_failed =
         outcome.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::Interrupted);
-    if options.keep || has_failed || (options.mode() == Mode::Sync && !report.is_clean()) {
+    if options.keep || has_failed || (options.mode() != Mode::Async && !report.is_clean()) {
         eprintln!("The servers' logs and files are in {}", dir.keep().display());
     }
     report.error = outcome.as_ref().err().map(ToString::to_string);

@@ -14,7 +14,7 @@ const RESERVED: &str = "port bind bind-source-addr tls-port unixsocket dir dbfil
 
 const EXAMPLES: &str = "\
 Examples:
-  redoubt drill                        12 faults in sync mode, in about a minute
+  redoubt drill                        12 faults with default settings, in about a minute
   redoubt drill --mode async --seed 1  what asynchronous replication loses
   redoubt drill --node                 three machines of `redoubt node`
   redoubt drill --cluster
@@ -29,7 +29,7 @@ Examples:
 #[derive(Debug, Parser)]
 #[command(name = "redoubt drill", bin_name = "redoubt drill", after_help = EXAMPLES)]
 pub struct Options {
-    /// Replication mode [default: sync, or async with --server unless --node]
+    /// Replication mode [default: auto; sync with --node; otherwise async with --server]
     #[arg(long)]
     mode: Option<Mode>,
     /// Drill a cluster of three shards instead of a Sentinel group
@@ -80,10 +80,23 @@ pub struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
+    /// The servers' default: sync mode wherever the group is suited to it
+    Auto,
     /// A write is acknowledged once every in-sync replica has it
     Sync,
     /// A write is acknowledged at once, as in Redis
     Async,
+}
+
+impl Mode {
+    /// The directive's value.
+    pub fn word(self) -> &'static str {
+        match self {
+            Mode::Auto => "auto",
+            Mode::Sync => "sync",
+            Mode::Async => "async",
+        }
+    }
 }
 
 /// What is drilled.
@@ -107,10 +120,10 @@ impl Options {
 
     /// The mode, with its default.
     pub fn mode(&self) -> Mode {
-        self.mode.unwrap_or(if self.server.is_some() && !self.node {
-            Mode::Async
-        } else {
-            Mode::Sync
+        self.mode.unwrap_or(match (self.node, &self.server) {
+            (true, _) => Mode::Sync,
+            (_, Some(_)) => Mode::Async,
+            _ => Mode::Auto,
         })
     }
 
@@ -133,10 +146,13 @@ impl Options {
             .find(|path| !super::process::is_redoubt(path))
         {
             Some(path) if self.node => Err(format!("--node needs Redoubt, not {}", path.display())),
-            Some(path) if self.mode() == Mode::Sync => Err(format!(
+            Some(path) if self.mode() != Mode::Async => Err(format!(
                 "sync mode needs Redoubt nodes and sentinels; use --mode async with {}",
                 path.display()
             )),
+            _ if self.node && self.mode() == Mode::Auto => {
+                Err("--node takes --mode sync or --mode async".into())
+            }
             _ if self.node && self.replicas() < 2 => {
                 Err("--node needs at least three machines, so --replicas takes 2 to 4".into())
             }

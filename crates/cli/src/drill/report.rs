@@ -153,7 +153,7 @@ impl Report {
             });
         }
         let Report { server, nodes, seed, .. } = self;
-        let mode = if self.mode == Mode::Sync { "sync" } else { "async" };
+        let mode = self.mode.word();
         let shape = match self.shape {
             Shape::Sentinel => "data nodes and 3 sentinels",
             Shape::Cluster => "data nodes in 3 shards",

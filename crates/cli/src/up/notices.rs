@@ -41,7 +41,10 @@ pub fn of(snapshot: &Snapshot) -> Vec<Notice> {
             .chain(sync.loss_notice())
             .map(move |text| format!("{name} {text}"))
     });
-    let warnings =
-        of_sentinel.into_iter().chain(of_nodes).map(|text| Notice { text, is_warning: true });
+    let unprotected = snapshot.nodes.iter().filter_map(|node| {
+        Some(format!("{} {}", node.member.name, node.why_asynchronous.as_ref()?.loss_warning()))
+    });
+    let warnings = of_sentinel.into_iter().chain(of_nodes).chain(unprotected);
+    let warnings = warnings.map(|text| Notice { text, is_warning: true });
     facts.into_iter().map(|text| Notice { text, is_warning: false }).chain(warnings).collect()
 }

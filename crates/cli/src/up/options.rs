@@ -44,7 +44,7 @@ pub struct UpOptions {
     /// The databases that are spread over the shards, such as 0,2 [default: none]
     #[arg(long, value_name = "DATABASES", requires = "shards", value_parser = topology::spread::parse)]
     pub spread: Option<std::collections::BTreeSet<u16>>,
-    /// Use `replication-mode sync`, which loses no acknowledged write. The directory keeps the mode
+    /// Use `replication-mode sync`, which refuses writes where the default mode would go on unprotected. The directory keeps the mode
     #[arg(long)]
     pub sync: bool,
     /// Also start a router: one address for clients that know neither Sentinel nor Cluster
@@ -130,7 +130,7 @@ Examples:
   redoubt up --node --shards 2 --spread 0          6 machines that share database 0
   redoubt up --down-after 500 --detach             in the background, with quick failovers
   redoubt up --cluster                             3 masters that share the keys, 3 replicas
-  redoubt up --sync --router                       no lost writes, behind one address
+  redoubt up --router                              a group behind one address
   redoubt status                                   what is going on
   redoubt kill master                              and watch a replica take over
   redoubt start node-1                             it comes back as a replica

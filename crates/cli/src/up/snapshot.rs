@@ -141,6 +141,9 @@ pub struct NodeStatus {
     /// Its report on sync mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<SyncStatus>,
+    /// Why it has not entered sync mode, if it is a master with replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why_asynchronous: Option<topology::Problem>,
 }
 
 /// What a node of a cluster says of itself and the others.

@@ -64,12 +64,18 @@ pub enum Show {
 const TICK: Duration = Duration::from_millis(200);
 /// Least time between two pictures of the live view.
 const FRAME: Duration = Duration::from_millis(50);
-/// How long replicas wait for the master, and sentinels for the replicas, at the start.
+/// How long replicas wait for the master, sentinels for the replicas, and the announcement for sync mode, at the start.
 const START_PATIENCE: Duration = Duration::from_secs(20);
 /// When it is time to say what is still missing.
 const SLOW_START: Duration = Duration::from_secs(30);
 /// Lines of a log that are quoted when a member does not start.
 const LOG_LINES: usize = 6;
+
+/// Whether a master is still asynchronous although it has enough voters.
+fn may_enter_sync_mode(snapshot: &Snapshot) -> bool {
+    (snapshot.cluster || snapshot.sentinels.len() >= 3)
+        && snapshot.nodes.iter().any(|node| node.why_asynchronous.is_some())
+}
 
 /// How far the start has come.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -330,7 +336,8 @@ impl Supervisor {
             }
             Phase::Settling(since, said) => {
                 let snapshot = self.model.snapshot();
-                if !self.request_sync(&snapshot) && snapshot.ready && !self.awaits_roles(&snapshot)
+                let is_unprotected = since.elapsed() < START_PATIENCE && may_enter_sync_mode(&snapshot);
+                if !self.request_sync(&snapshot) && snapshot.ready && !self.awaits_roles(&snapshot) && !is_unprotected
                 {
                     self.phase = Phase::Up;
                     self.announce(&snapshot);

@@ -53,6 +53,8 @@ pub struct NodeFacts {
     pub status: Option<Box<Status>>,
     /// Its report on sync mode.
     pub sync: Option<SyncStatus>,
+    /// Why it has not entered sync mode, if it is a master with replicas.
+    pub why_asynchronous: Option<topology::Problem>,
 }
 
 /// What a node of a cluster says of itself and the others.
@@ -277,6 +279,7 @@ fn node_facts(report: &Report) -> NodeFacts {
             down: flagged("fail"),
         }),
         sync: info.sync(),
+        why_asynchronous: info.why_asynchronous().filter(|_| info.get("connected_slaves") != "0"),
         status: Status::from_fields(&info.0.0).map(Box::new),
     }
 }

@@ -28,6 +28,8 @@ pub(crate) struct Report {
     pub is_guest: bool,
     /// The sender has JSON documents and Bloom filters.
     pub has_module_types: bool,
+    /// The sender has `appendonly yes`.
+    pub has_aof: bool,
 }
 
 impl Report {
@@ -40,6 +42,7 @@ impl Report {
             self.you_are_copy,
             self.is_guest,
             self.has_module_types,
+            self.has_aof,
         ];
         let mut data = [self.run.to_be_bytes(), self.open_slots.to_be_bytes()].concat();
         data.push(flags.iter().enumerate().map(|(bit, set)| u8::from(*set) << bit).sum());
@@ -60,6 +63,7 @@ impl Report {
                 you_are_copy,
                 is_guest,
                 has_module_types,
+                has_aof,
             ] = std::array::from_fn(|bit| flags & (1 << bit) != 0);
             let (run, open_slots) = (u64::from_be_bytes(*run), u64::from_be_bytes(*open_slots));
             Some(Report {
@@ -72,6 +76,7 @@ impl Report {
                 you_are_copy,
                 is_guest,
                 has_module_types,
+                has_aof,
             })
         })
     }

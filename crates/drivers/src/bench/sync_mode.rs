@@ -1,4 +1,4 @@
-//! What `replication-mode sync` costs: throughput beside async mode and beside SET + WAIT on Redis and Valkey, and the
+//! What sync mode costs, which is the default: throughput beside async mode and beside SET + WAIT on Redis and Valkey, and the
 //! outage after kill -9.
 //!
 //! `redoubt up` runs our groups. With `REDOUBT_BASELINE_BIN`, async mode is also compared with that binary's.
@@ -62,7 +62,7 @@ enum Target {
 impl Bench {
     fn group(&mut self) -> Result<()> {
         let binary = paths::redoubt_binary();
-        let (sync, plain) = (Up::start(&binary, &["--sync"])?, Up::start(&binary, &[])?);
+        let (sync, plain) = (Up::start(&binary, &[])?, Up::start_async(&binary, &[])?);
         let (ours, of_async) = (Target::Plain(sync.first_port), Target::Plain(plain.first_port));
         for (kind, pipeline, least) in [
             (Kind::Set, 16, Some(0.6)),
@@ -73,7 +73,7 @@ impl Bench {
             self.compare("sync against async", (kind, pipeline), [of_async, ours], least)?;
         }
         if let Some(baseline) = std::env::var_os("REDOUBT_BASELINE_BIN") {
-            let baseline = Up::start(baseline.as_ref(), &[])?;
+            let baseline = Up::start_async(baseline.as_ref(), &[])?;
             for load in [(Kind::Set, 16), (Kind::Get, 16)] {
                 let targets = [Target::Plain(baseline.first_port), of_async];
                 self.compare("async against the baseline", load, targets, Some(1.0))?;
@@ -99,7 +99,7 @@ impl Bench {
     fn cluster(&mut self) -> Result<()> {
         let binary = paths::redoubt_binary();
         let (sync, plain) =
-            (Up::start(&binary, &["--cluster", "--sync"])?, Up::start(&binary, &["--cluster"])?);
+            (Up::start(&binary, &["--cluster"])?, Up::start_async(&binary, &["--cluster"])?);
         let targets = [&plain, &sync].map(|up| Target::FirstShard(up.first_port));
         self.compare("cluster, sync against async", (Kind::Set, 16), targets, Some(0.6))?;
         drop(plain);
@@ -241,6 +241,20 @@ impl Up {
             Client::connect(port_of(node), TIMEOUT)?.expect_ok(&["CONFIG", "SET", "save", ""])?;
         }
         up.first_port = port_of(&nodes[0]);
+        Ok(up)
+    }
+
+    /// The same, switched to asynchronous replication.
+    fn start_async(binary: &Path, flags: &[&str]) -> Result<Up> {
+        let up = Up::start(binary, flags)?;
+        for node in up.ready_nodes()? {
+            let mut client = Client::connect(port_of(&node), TIMEOUT)?;
+            client.expect_ok(&["CONFIG", "SET", "replication-mode", "async"])?;
+        }
+        retry(Duration::from_millis(100), || {
+            ensure!(up.ready_nodes()?.iter().all(|node| node["sync"].is_null()), "still in sync mode");
+            Ok(())
+        })?;
         Ok(up)
     }
 

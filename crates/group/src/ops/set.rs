@@ -60,6 +60,9 @@ impl Operation for Set {
                 "Nothing was changed. A group with shards is always in sync mode.".into(),
             );
         }
+        if self.is_mode() && self.value == "auto" {
+            return Step::Refuse("Nothing was changed. A group of machines is in sync or async mode.".into());
+        }
         let Some(first) = sets.first() else {
             return Step::Refuse("The group has no shard yet.".into());
         };

@@ -1,5 +1,6 @@
 //! Runs the [`Agent`]: gathers its facts, applies its decisions to the role, the gate and the link, and saves its journal.
 
+mod auto;
 mod durable;
 mod facts;
 mod loss;
@@ -11,10 +12,10 @@ use super::file::{Complete, DataFile, SyncFile};
 use super::settings::Adopted;
 use super::{Access, Event};
 use crate::role::Cause;
-use crate::{Change, ClientOrder, Ha, lock};
+use crate::{Change, ClientOrder, Ha, SentinelLink, lock};
 use config::ReplicationMode;
 use membership::{Agent, Ballot, Exchange, Id, Proposer, Record, Service, Voters};
-use replication::Binding;
+use replication::{Binding, Candidacy};
 use replication::commit::InSync;
 use role::{Appointment, Input, RoleMachine};
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ use stdx::{MonoMs, Prng, Routine};
 /// The pause between two steps, and the same while a change is under way.
 const IDLE_MS: u64 = 100;
 const BUSY_MS: u64 = 5;
+/// The same under `auto`, while no group is in sight.
+const WATCHING_MS: u64 = 1000;
 /// How long a master without a tenure holds commands before it refuses them.
 const HOLD_MS: u64 = 2000;
 /// A replica that hears the voters again gives its link this long to recover, if the link has been silent for the second time.
@@ -53,7 +56,10 @@ pub struct SyncDriver {
     pub(super) sentinels: BTreeMap<String, (u64, MonoMs)>,
     /// The connections of sentinels that have not polled, and since when.
     pub(super) unpolled: BTreeMap<u64, MonoMs>,
+    /// All sentinels' connections, and when they were listed.
+    pub(super) sentinel_links: (MonoMs, Vec<SentinelLink>),
     pub(super) calling: Calling,
+    pub(super) auto: auto::Auto,
     /// False for a cluster node that is not in its shard yet.
     pub(super) has_joined: bool,
     is_refusing: bool,
@@ -66,9 +72,12 @@ pub struct SyncDriver {
     saving: Option<(SyncFile, MonoMs)>,
     /// The last write that has ended, well or not.
     tried: Option<SyncFile>,
-    disk_error: Option<String>,
+    pub(super) disk_error: Option<String>,
     prng: Prng,
     started: MonoMs,
+    loaded_at: MonoMs,
+    /// The log has said that replication is synchronous.
+    is_announced: bool,
     /// The first incarnation, and the file that it loaded.
     loaded: Option<(Id, DataFile)>,
     /// An incarnation that may differ from its master.
@@ -106,6 +115,7 @@ impl SyncDriver {
         saved: Option<SyncFile>,
         votes: Voters,
         seed: u64,
+        boot_id: Option<String>,
         wake: Box<dyn Fn() + Send + Sync>,
     ) -> SyncDriver {
         let (now, config, mut prng) = (ha.now(), &ha.plane.config(), Prng::new(seed));
@@ -129,12 +139,14 @@ impl SyncDriver {
                 .then(|| Exchange::new(now, votes, Prng::new(prng.next_u64()))),
             sentinels: BTreeMap::new(),
             unpolled: BTreeMap::new(),
+            sentinel_links: Default::default(),
             calling: Calling::default(),
+            auto: auto::Auto::new(boot_id),
             has_joined: true,
             is_refusing: false,
             // An edited configuration counts like a CONFIG SET, but it never switches the mode off.
             adopted: Adopted {
-                is_on: (configured.0 && !before.0).then_some(false),
+                mode: (configured.0 && !before.0).then_some(ReplicationMode::Async),
                 min_copies: record
                     .map(|record| record.min_copies)
                     .filter(|_| configured.1 != before.1),
@@ -148,6 +160,8 @@ impl SyncDriver {
             disk_error: None,
             prng,
             started: now,
+            loaded_at: now,
+            is_announced: false,
             loaded: None,
             diverged: None,
             completing: None,
@@ -184,7 +198,9 @@ impl SyncDriver {
         let proposer = Proposer::new(self.file.journal.clone(), incarnation, stands_in_for);
         self.agent = Agent::new(now, proposer, Prng::new(self.prng.next_u64()));
         (self.loaded, self.holds_until) = (data.map(|data| (incarnation, data)), now + HOLD_MS);
+        self.loaded_at = now;
         lock(&ha.sync.published).is_bound = self.agent.is_bound();
+        lock(&ha.sync.published).is_auto = self.agent.is_auto();
         lock(&ha.sync.published).settled_loss = self.file.settled_loss;
         self.bind_link(ha, now);
     }
@@ -193,10 +209,19 @@ impl SyncDriver {
     pub(super) fn leave_group(&mut self, ha: &Ha<'_>, now: MonoMs) {
         self.file =
             SyncFile::new(self.prng.next_u64(), self.file.shard.clone(), self.file.configured);
-        ha.repl.link.lock().reincarnate();
+        self.reincarnate(ha);
+        self.calling = Calling::default();
         let proposer = Proposer::new(self.file.journal.clone(), 0, Vec::new());
         self.agent = Agent::new(now, proposer, Prng::new(self.prng.next_u64()));
         (self.adopted, self.needs_record) = (Adopted::default(), ha.in_sync().is_on());
+    }
+
+    /// Draws a new incarnation for the same data.
+    fn reincarnate(&mut self, ha: &Ha<'_>) {
+        let mut link = ha.repl.link.lock();
+        let has_diverged = self.diverged == Some(link.incarnation());
+        link.reincarnate();
+        self.diverged = has_diverged.then(|| link.incarnation());
     }
 
     /// Whether this node had the tenure at the last step, and still has it.
@@ -221,15 +246,17 @@ impl SyncDriver {
         }
         self.observe_cluster(ha, now);
         self.begin_tenure_check(ha);
+        self.end_detachment(ha);
         self.take_events(ha, now);
         if self.agent.proposer().tenure().is_some() && self.service.is_none() {
             // A CONFIG SET that a replica ignored must not switch the mode off now.
-            self.adopted.is_on = None;
+            self.adopted.mode = None;
         }
         self.adopt_settings(ha);
         self.tell_cluster(ha);
         let facts = self.facts(ha, now);
         let (history, wants_sync) = (facts.history.clone(), facts.wants_sync);
+        let is_watching = facts.auto.is_set;
         self.agent.step(now, facts);
         self.note_proposal(wants_sync);
         if let Some(tenure) = self
@@ -249,6 +276,7 @@ impl SyncDriver {
         {
             let _ = ha.sync.broken.set(rule);
         }
+        self.tend_auto(ha, now);
         self.tend_completeness(ha);
         self.settle_loss(ha);
         self.bind_link(ha, now);
@@ -259,7 +287,7 @@ impl SyncDriver {
         let is_news = self.publish(ha, now, disk);
         let is_in_use =
             self.agent.is_active() || self.exchange.as_ref().is_some_and(Exchange::is_in_use);
-        let pauses = [(is_news, 1), (self.agent.is_busy(), BUSY_MS), (is_in_use, IDLE_MS)];
+        let pauses = [(is_news, 1), (self.agent.is_busy(), BUSY_MS), (is_in_use, IDLE_MS), (is_watching, WATCHING_MS)];
         pauses.into_iter().filter_map(|(applies, ms)| applies.then_some(ms)).chain(opens_in).min()
     }
 
@@ -288,8 +316,14 @@ impl SyncDriver {
                 }
                 Event::AcceptLoss => self.agent.accept_loss(),
                 Event::Saved(store, result) => self.take_saved(store, result),
-                Event::Called(address, outcome) => self.calling.ended(now, address, outcome),
-                Event::Leave => self.leave_group(ha, now),
+                Event::Called(address, outcome) => self.take_outcome(ha, now, address, outcome),
+                Event::Call(call) => self.agent.handle_call(now, &call),
+                Event::Leave => {
+                    self.auto.is_detached = self.agent.is_auto();
+                    self.leave_group(ha, now);
+                }
+                Event::TakeOver => self.agent.choose(now),
+                Event::SwitchOff => self.agent.force_off(),
                 Event::Stopping(from) => {
                     self.has_stopped = true;
                     if ha.repl.link.lock().incarnation() == self.agent.proposer().me().incarnation {
@@ -301,13 +335,16 @@ impl SyncDriver {
     }
 
     fn apply_mode(&mut self, ha: &Ha<'_>) {
-        let is_on = self.agent.is_bound() || self.needs_record;
+        let (is_sync, is_entering) = (self.agent.is_bound() || self.needs_record, self.agent.is_entering());
+        self.announce_mode(ha, is_sync);
+        let is_on = is_sync || is_entering;
         if is_on == ha.in_sync().is_on() {
             return;
         }
+        lock(&ha.sync.published).is_entering |= is_entering;
         // No command that was admitted in the other mode is running, and those that wait are judged again.
         let _all = ha.plane.lock_all();
-        ha.sync.access.store(Access::Hold as u8, SeqCst);
+        ha.sync.access.store(if is_entering { Access::Pause } else { Access::Hold } as u8, SeqCst);
         if self.agent.proposer().floor().owner != self.agent.proposer().me().incarnation {
             // A successor has switched the mode off, so what waits here is not in its log.
             ha.stop_serving(false);
@@ -316,11 +353,17 @@ impl SyncDriver {
         ha.role_input(Input::Appointed(is_on.then_some(false)));
         ha.role.next_era();
         ha.plane.order_clients(ClientOrder::Resume);
-        ha.plane.log_routine(
-            2,
-            if is_on { Routine::AtStart } else { Routine::Never },
-            if is_on { "Replication is synchronous." } else { "Replication is asynchronous." },
-        );
+        ha.wake_gated_workers();
+    }
+
+    fn announce_mode(&mut self, ha: &Ha<'_>, is_sync: bool) {
+        if std::mem::replace(&mut self.is_announced, is_sync) != is_sync {
+            ha.plane.log_routine(
+                2,
+                if is_sync { Routine::AtStart } else { Routine::Never },
+                if is_sync { "Replication is synchronous." } else { "Replication is asynchronous." },
+            );
+        }
     }
 
     /// Opens or closes the gate. Returns how soon it may open, if it is about to.
@@ -329,7 +372,7 @@ impl SyncDriver {
         let before = std::mem::replace(&mut self.service, service);
         if before.is_some() && service.is_none() {
             // An order to switch the mode off ends with the tenure, unless the record takes it up.
-            self.adopted.is_on = None;
+            self.adopted.mode = None;
         }
         if !gate.is_on() {
             return None;
@@ -347,10 +390,13 @@ impl SyncDriver {
         let is_serving =
             service.is_some() && opens_in.is_none() && gate.serve(self.demotions, awaited, &ha.log);
         let access = match service {
+            None if self.agent.is_entering() => Access::Pause,
             Some(_) if !is_serving => Access::Hold,
             Some(Service::Full) => Access::Serve,
             Some(Service::ReadOnly) => Access::ServeReads,
-            Some(Service::Stalled | Service::CutOff | Service::Displaced) => Access::Refuse,
+            Some(Service::Stalled | Service::Displaced) => Access::Refuse,
+            Some(Service::Unconfirmed) => Access::Unconfirmed,
+            Some(Service::CutOff) => Access::CutOff,
             None if ha.is_replica() => Access::Hold,
             None if self.agent.has_other_master() && self.exchange.is_none() => Access::Redirect,
             None if now < self.holds_until => Access::Hold,
@@ -377,6 +423,7 @@ impl SyncDriver {
             gate.discard();
             ha.wake_gated_workers();
             ha.plane.order_clients(ClientOrder::EndWaits);
+            ha.plane.order_clients(ClientOrder::CloseDirectListeners);
         }
         ha.advance_in_sync();
         ha.plane.order_clients(ClientOrder::ReleaseWaiters);
@@ -440,11 +487,13 @@ impl SyncDriver {
         let leader =
             self.agent.leader().filter(|leader| leader.is_master).and_then(|leader| leader.tenure);
         let is_new = std::mem::replace(&mut self.leader, leader) != leader && leader.is_some();
+        let candidacy = (binding.is_none() && self.agent.is_auto() && self.agent.is_active())
+            .then(|| Candidacy { awaits_fsync: ha.in_sync().awaits_fsync() });
         let mut link = ha.repl.link.lock();
         if is_new {
             link.hurry(now);
         }
-        if link.bind(binding) || is_new {
+        if link.bind(binding) | link.stand(candidacy) | is_new {
             ha.repl.wake_driver();
         }
     }

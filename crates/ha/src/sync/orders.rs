@@ -2,6 +2,8 @@
 
 use super::{Access, Event};
 use crate::{ClientOrder, Ha, lock};
+use config::ReplicationMode;
+use membership::Promotion;
 use replication::FailoverRequest;
 use role::Endpoint;
 use std::sync::atomic::Ordering::{Acquire, SeqCst};
@@ -9,7 +11,35 @@ use std::sync::atomic::Ordering::{Acquire, SeqCst};
 const FENCED: &str = "FENCED This node is a member of a sync group. Use SENTINEL FAILOVER <name> to change the master, or \
                       CONFIG SET replica-priority 0 to take a replica out of the in-sync set.";
 
+const BLOCKED: &str = "FENCED This master is blocked, and that order cannot end the block. See sync_remedy in INFO.";
+
 impl Ha<'_> {
+    /// Judges a CONFIG SET of `replication-mode`. A blocked master that cannot change its record would do nothing.
+    pub fn check_mode_change(&self, mode: ReplicationMode) -> Result<(), &'static str> {
+        let shown = lock(&self.sync.published);
+        let is_blocked = shown.is_bound && !self.is_replica() && self.sync.access() != Access::Serve;
+        // A machine's controller repeats the setting until the record has it.
+        match is_blocked && !shown.can_amend && !self.sync.is_machine.load(SeqCst) {
+            true if mode != ReplicationMode::Sync => {
+                Err("this master cannot change its sync record now; see sync_remedy in INFO")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Carries out an operator's REPLICAOF NO ONE on a node with a record.
+    fn obey_promotion(&self, promotion: Promotion) -> Result<(), &'static str> {
+        self.sync.send(match promotion {
+            Promotion::Needless => return Ok(()),
+            Promotion::Refuse => return Err(BLOCKED),
+            Promotion::TakeOver => Event::TakeOver,
+            Promotion::SwitchOff => Event::SwitchOff,
+            Promotion::AcceptLoss => Event::AcceptLoss,
+            Promotion::Detach => Event::Leave,
+        });
+        Ok(())
+    }
+
     /// Judges REPLICAOF; `master` is `None` for NO ONE. All stripes are held.
     pub fn check_replicaof_in_sync_mode(
         &self,
@@ -24,9 +54,15 @@ impl Ha<'_> {
         let is_same = self.role.ask(|role| role.master() == master);
         let is_appointed = shown.appointment.is_some() && !self.is_replica();
         let is_chosen = shown.report.is_some_and(|report| report.summary.is_chosen);
+        // Under `auto`, another make of sentinel is obeyed like an operator.
+        let is_sentinel = is_sentinel && (!shown.is_auto || self.is_own_sentinel(client));
         match master {
+            None if !is_sentinel && shown.is_bound && (shown.is_auto || is_appointed) => {
+                return self.obey_promotion(shown.promotion);
+            }
             _ if is_same && (master.is_some() || is_appointed) => return Ok(()),
             _ if !shown.is_bound => {}
+            Some(_) if shown.is_auto && !is_sentinel => self.sync.send(Event::Leave),
             // Whatever the address, the handshake admits only an appointed master.
             Some(_) if is_sentinel && !is_appointed && !is_chosen => {}
             _ if shown.is_member || is_sentinel => return Err(FENCED),
@@ -109,6 +145,13 @@ impl Ha<'_> {
             );
         }
         Ok(())
+    }
+
+    /// Whether CLUSTER FAILOVER TAKEOVER should accept a loss: under `auto` the shard has had no master for a while, and this
+    /// node cannot win an election.
+    pub fn takeover_accepts_loss(&self) -> bool {
+        let shown = lock(&self.sync.published);
+        shown.is_auto && shown.is_bound && shown.is_masterless && shown.promotion != Promotion::TakeOver
     }
 
     /// CLUSTER FAILOVER ACCEPT-LOSS.

@@ -4,8 +4,8 @@
 //! channel. So the mode needs no rights beyond those of any sentinel, and nodes need no password for sentinels.
 
 use super::{Event, SyncDriver};
-use crate::{Ha, lock};
-use membership::{Order, Poll, Reason, Trouble};
+use crate::{Ha, SentinelLink, lock};
+use membership::{Facts, Order, Poll, Reason, Trouble};
 use replication::{ConnId, FailoverRequest};
 use stdx::MonoMs;
 
@@ -13,6 +13,8 @@ use stdx::MonoMs;
 const SILENT_MS: u64 = 2500;
 /// A Redoubt sentinel polls a node within this time of connecting.
 const FIRST_POLL_MS: u64 = 3000;
+/// The pause between two looks for sentinels among the clients, unless a record is about to be founded.
+const LIST_MS: u64 = 1000;
 const CALLERS_MAX: usize = 32;
 /// How long a switchover may pause writes while the members catch up.
 const DRAIN_MS: u64 = 2000;
@@ -94,37 +96,54 @@ impl SyncDriver {
             .retain(|_, (at, has_record)| now.since(*at) < SILENT_MS || (is_new && *has_record));
     }
 
-    /// Why a Sentinel group must not get its first record.
-    pub(super) fn group_obstacle(&mut self, ha: &Ha<'_>, now: MonoMs) -> Option<Trouble> {
-        if let Some((address, _)) =
-            lock(&ha.sync.callers).iter().find(|(_, (_, has_record))| *has_record)
-        {
-            return Some(Trouble::new(
-                Reason::NoRecord,
-                &format!("This node has no sync record, but {address} has one."),
-                "Check that the sentinels can reach that node. If it is gone for good, restart this one.",
-            ));
+    /// Finds what keeps a Sentinel group from getting its first record, or from keeping one under `auto`.
+    pub(super) fn add_sentinel_facts(&mut self, ha: &Ha<'_>, now: MonoMs, facts: &mut Facts) {
+        // Listing the connections takes time in proportion to all clients.
+        let is_settled = self.agent.record().is_some() || !self.agent.is_active();
+        if !is_settled || now.since(self.sentinel_links.0) >= LIST_MS {
+            self.sentinel_links = (now, ha.plane.sentinel_links());
         }
-        let mut clients = ha.plane.sentinel_links();
-        clients.retain(|client| {
-            now.since(client.last_active) < SILENT_MS
-                && self.sentinels.values().all(|(id, _)| *id != client.id)
-        });
+        let (listed_at, links) = &self.sentinel_links;
+        let mut clients = Vec::from_iter(links.iter().filter(|client| {
+            listed_at.since(client.last_active) < SILENT_MS && ha.plane.is_connected(client.id)
+        }));
+        facts.auto.sentinels = clients.len();
+        clients.retain(|client| self.sentinels.values().all(|(id, _)| *id != client.id));
         let since = |id| self.unpolled.get(&id).copied().unwrap_or(now);
         self.unpolled = clients.iter().map(|client| (client.id, since(client.id))).collect();
-        if self.unpolled.values().all(|at| now.since(*at) < FIRST_POLL_MS) {
-            return (!clients.is_empty()).then(|| {
+        let is_overdue =
+            |client: &&&SentinelLink| now.since(self.unpolled[&client.id]) >= FIRST_POLL_MS;
+        let overdue = || clients.iter().filter(is_overdue);
+        let foreign = overdue().filter(|client| !ha.is_own_sentinel(client.id));
+        facts.auto.unsuited = facts.auto.unsuited.take().or(unsupported(foreign));
+        if self.agent.record().is_none() {
+            let is_new = || {
                 Trouble::new(Reason::NoRecord, "A sentinel has just connected.", "Wait a moment.")
-            });
+            };
+            facts.obstacle = caller_with_record(ha)
+                .or(unsupported(overdue()))
+                .or((!clients.is_empty()).then(is_new));
         }
-        let addresses: Vec<&str> = clients.iter().map(|client| client.addr.as_str()).collect();
-        Some(Trouble::new(
-            Reason::ForeignSentinel,
-            &format!(
-                "The sentinels connected from {} do not support sync mode.",
-                addresses.join(", ")
-            ),
-            "Replace Redis, Valkey and older Redoubt sentinels, or CONFIG SET replication-mode async.",
-        ))
     }
+}
+
+fn caller_with_record(ha: &Ha<'_>) -> Option<Trouble> {
+    let callers = lock(&ha.sync.callers);
+    let (address, _) = callers.iter().find(|(_, (_, has_record))| *has_record)?;
+    Some(Trouble::new(
+        Reason::NoRecord,
+        &format!("This node has no sync record, but {address} has one."),
+        "Check that the sentinels can reach that node. If it is gone for good, restart this one.",
+    ))
+}
+
+fn unsupported<'a>(sentinels: impl Iterator<Item = &'a &'a SentinelLink>) -> Option<Trouble> {
+    let addresses = Vec::from_iter(sentinels.map(|client| client.addr.as_str())).join(", ");
+    (!addresses.is_empty()).then(|| {
+        Trouble::new(
+            Reason::ForeignSentinel,
+            &format!("The sentinels connected from {addresses} do not support sync mode."),
+            "Replace Redis, Valkey and older Redoubt sentinels, or CONFIG SET replication-mode async.",
+        )
+    })
 }

@@ -1,15 +1,17 @@
 //! The record outranks the configuration: its settings are copied into the node's whenever they change. A later difference
 //! is an operator's CONFIG SET, which a master proposes.
+//!
+//! What `auto` decides is never copied, so that CONFIG REWRITE leaves a file that Redis can read.
 
 use super::SyncDriver;
-use crate::{Ha, master_options};
-use config::{Config, MinCopies, ReplicationMode};
+use crate::Ha;
+use config::{MinCopies, ReplicationMode};
 use membership::{Reason, Record, Trouble};
 
 /// The record's settings that were copied last.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Adopted {
-    pub is_on: Option<bool>,
+    pub mode: Option<ReplicationMode>,
     pub min_copies: Option<u32>,
     /// The node started in sync mode, and found that the group had switched it off.
     pub is_overruled: bool,
@@ -26,14 +28,13 @@ pub(super) fn overruled() -> Trouble {
     )
 }
 
+/// The setting of the master that wrote this record.
 fn mode_of(record: &Record) -> ReplicationMode {
-    if record.is_on { ReplicationMode::Sync } else { ReplicationMode::Async }
-}
-
-/// Whether a replica with these settings may lack its master's writes.
-pub(super) fn may_diverge(config: &Config) -> bool {
-    !config.replica_read_only
-        || (!config.replica_ignore_maxmemory && config.maxmemory != config::Maxmemory::default())
+    match (record.is_auto, record.is_on) {
+        (true, _) => ReplicationMode::Auto,
+        (false, true) => ReplicationMode::Sync,
+        (false, false) => ReplicationMode::Async,
+    }
 }
 
 impl SyncDriver {
@@ -53,8 +54,14 @@ impl SyncDriver {
 
     pub(super) fn adopt_settings(&mut self, ha: &Ha<'_>) {
         let Some(record) = self.agent.proposer().committed() else { return };
-        let is_new_mode = self.adopted.is_on.replace(record.is_on) != Some(record.is_on)
-            && (record.is_on || ha.in_sync().is_on());
+        let (mode, is_entering) = (mode_of(record), self.agent.is_entering());
+        let is_new_mode = match self.adopted.mode.replace(mode) {
+            before if before == Some(mode) => false,
+            before if mode == ReplicationMode::Auto => {
+                before == Some(ReplicationMode::Sync) && !self.is_serving_master()
+            }
+            _ => record.is_on || (ha.in_sync().is_on() && !is_entering),
+        };
         // A serving master's record follows its configuration, which may have changed again since the proposal.
         let is_own = self.is_serving_master();
         let is_new_minimum = self.adopted.min_copies.replace(record.min_copies)
@@ -66,7 +73,6 @@ impl SyncDriver {
         }
         ha.plane.edit_config(&mut |config| {
             if is_new_mode {
-                let mode = mode_of(record);
                 let keeps_setting = self.adopted.own_switch == Some(mode)
                     && record.ballot.owner == self.agent.proposer().me().incarnation;
                 self.adopted.is_overruled = std::mem::take(&mut self.needs_record) && !record.is_on;
@@ -81,7 +87,6 @@ impl SyncDriver {
             if is_new_minimum {
                 config.sync_min_copies = MinCopies(record.min_copies);
             }
-            ha.repl.master.lock().set_options(ha.now(), master_options(config));
         });
     }
 }

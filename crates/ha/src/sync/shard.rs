@@ -4,7 +4,7 @@ use super::driver::is_stopping_replica;
 use super::{Event, SyncDisk, SyncDriver, SyncStore};
 use crate::{Ha, lock};
 use cluster::{MasterHealth, ShardState};
-use membership::{Envelope, Facts, Reason, Report, Trouble};
+use membership::{Envelope, Facts, Reason, Report, Trouble, VOTERS_MIN};
 use replication::commit::Dependency;
 use stdx::MonoMs;
 
@@ -113,7 +113,7 @@ impl SyncDriver {
         let view = ha.drive_cluster(|machine, _| {
             machine.shard_view(master.map(|master| master.name.as_str()))
         });
-        facts.wanted_voters = Some(exchange.wanted_voters(self.agent.record()));
+        facts.wanted_voters = Some(exchange.wanted_voters(self.agent.record(), self.agent.is_auto()));
         (facts.moves, facts.siblings) = (view.moves, exchange.linked_siblings());
         self.has_joined = view.has_joined && view.shard == self.file.shard;
         facts.master_has_failed = match view.master {
@@ -149,12 +149,21 @@ impl SyncDriver {
         } else {
             view.is_migrating.then(|| {
                 Trouble::new(
-                    Reason::NoRecord,
+                    if facts.auto.is_set { Reason::Migrating } else { Reason::NoRecord },
                     "Slots are migrating.",
                     "Finish or cancel the migration.",
                 )
             })
         };
+        if !foreign.is_empty() {
+            facts.auto.unsuited.clone_from(&facts.obstacle);
+        } else if exchange.masters() < VOTERS_MIN {
+            facts.auto.unsuited = Some(Trouble::new(
+                Reason::TooFewVoters,
+                &format!("Sync mode needs {VOTERS_MIN} masters as voters, and has {}.", exchange.masters()),
+                "Add masters, and give each some slots.",
+            ));
+        }
     }
 
     /// Lets slots and roles on the bus follow the record.
@@ -168,6 +177,8 @@ impl SyncDriver {
             is_serving: ha.in_sync().is_serving(),
             is_member: self.agent.is_member(),
             has_leader: self.agent.leader().is_some(),
+            is_auto: self.agent.is_auto(),
+            has_open_entry: self.agent.has_open_entry(),
         };
         if ha.plane.is_cluster()
             && ha.drive_cluster(|machine, now| machine.set_shard_state(now, state))

@@ -138,7 +138,9 @@ impl Agent {
         let is_present = |member: &Member| self.nodes().any(|node| node.member.node == member.node);
         let is_sealable = (self.proposer.is_sealed() || !self.has_quorum())
             && self.available_seats().len() >= self.fewest_voters()
-            && record.members.iter().all(|member| is_present(member) && !self.cannot_save(member));
+            && record.members.iter().all(|member| {
+                self.proposer.is_released(member) || (is_present(member) && !self.cannot_save(member))
+            });
         let is_lost = record.members.iter().all(|member| self.is_lost(record, member));
         let (highest, election) = (self.proposer.highest(), &mut self.election);
         election.vacant.track(now, is_vacant);
@@ -177,7 +179,9 @@ impl Agent {
         };
         let replaces = |node: &Summary| node.member.name == member.name && node.is_blank();
         let is_replaced = record.is_cache && self.is_absent(member) && self.nodes().any(replaces);
-        is_replaced || (self.nodes().any(says_so) && !self.nodes().any(|node| node.holds(member)))
+        is_replaced
+            || self.proposer.is_released(member)
+            || (self.nodes().any(says_so) && !self.nodes().any(|node| node.holds(member)))
     }
 
     fn master_is_down(&self) -> bool {
@@ -203,7 +207,7 @@ impl Agent {
     }
 
     /// The stamp of a node's settings, unless only this node's own is known.
-    fn settings_of(&self, node: &Summary) -> [u64; 3] {
+    pub(super) fn settings_of(&self, node: &Summary) -> [u64; 3] {
         let is_relayed = self.roster.values().any(|other| other.settings.is_some());
         node.settings.filter(|_| is_relayed).unwrap_or_default()
     }
@@ -215,7 +219,7 @@ impl Agent {
             let master = record.master().or(record.members.first());
             node.is_master && master.is_some_and(|master| master.node == node.member.node)
         };
-        self.nodes().filter(|node| node.is_promotable() || was_master(node)).max_by_key(|node| {
+        self.nodes().filter(|node| node.may_lead || was_master(node)).max_by_key(|node| {
             (
                 self.settings_of(node),
                 node.position,
@@ -282,7 +286,7 @@ impl Agent {
             wait += HANDOVER_MS;
         }
         // A file may have been rolled back unnoticed, so a restarted node gives the others time to bring more.
-        let is_absent = |member: &Member| self.is_absent(member);
+        let is_absent = |member: &Member| self.is_absent(member) && !self.proposer.is_released(member);
         if !record.has_incarnation(me.member.incarnation) && record.members.iter().any(is_absent) {
             wait += self.polls.values().map(|poll| poll.down_after_ms).max().unwrap_or(0);
         }

@@ -40,6 +40,10 @@ impl Agent {
     /// Starts a new generation with this node's data and the voters that it can reach.
     pub fn accept_loss(&mut self) {
         self.polls.append(&mut self.foreign);
+        if self.record().is_none() {
+            // Otherwise the next poll would look like a rival's first record.
+            self.polls.values().flat_map(|poll| &poll.committed).for_each(|it| self.proposer.learn(it));
+        }
         let known = self.polls.values().filter_map(|poll| poll.committed.as_ref());
         let group =
             known.max_by_key(|record| record.stamp()).or(self.record()).map(|record| record.group);
@@ -48,13 +52,16 @@ impl Agent {
             poll.newest().iter().for_each(|record| self.proposer.see_ballot(record.ballot));
         }
         let ledger = self.record().map(|record| record.ledger.clone()).unwrap_or_default();
-        let contents = Record { ledger, ..self.new_record(group) };
+        let mut contents = Record { ledger, is_auto: self.is_auto(), ..self.new_record(group) };
+        if let Some(record) = self.record().filter(|it| it.is_auto && self.has_quorum()) {
+            contents.voters.clone_from(&record.voters);
+        }
         if !contents.voters.is_empty() {
             self.proposer.found(self.facts.unix_secs, true, contents);
         }
     }
 
-    fn new_record(&mut self, group: Option<u64>) -> Record {
+    pub(super) fn new_record(&mut self, group: Option<u64>) -> Record {
         let (group, voters) =
             (group.unwrap_or_else(|| self.prng.next_u64()), self.available_seats());
         Record { group, voters, min_copies: self.facts.min_copies, ..Record::default() }
@@ -113,12 +120,21 @@ impl Agent {
             && self.founding.listening.at_least(self.now, listen_ms);
         if !(self.facts.wants_sync && is_master && is_due && self.obstacle().is_none()) {
             self.proposer.end_survey();
-        } else if self.proposer.attempt() == Some(self.proposer.highest())
-            && self.proposer.is_surveying()
-        {
+        } else if self.is_surveying() {
             let contents = self.new_record(self.proposer.newest().map(|record| record.group));
             self.proposer.found_first(Record { began_empty: self.is_empty_founder(), ..contents });
-        } else if self.now >= self.founding.survey_at {
+        } else {
+            self.survey_if_due();
+        }
+    }
+
+    /// Whether this node is asking the voters whether a group exists, and nobody has outbid it.
+    pub(super) fn is_surveying(&self) -> bool {
+        self.proposer.is_surveying() && self.proposer.attempt() == Some(self.proposer.highest())
+    }
+
+    pub(super) fn survey_if_due(&mut self) {
+        if self.now >= self.founding.survey_at {
             self.founding.survey_at = self.now + TURN_MS + self.prng.below(TURN_MS);
             self.proposer.survey(self.facts.unix_secs);
         }

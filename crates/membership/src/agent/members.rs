@@ -7,8 +7,6 @@ use crate::{Id, Member, Record};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::MonoMs;
 
-/// Three members for this long raise the automatic minimum to two.
-const THREE_MS: u64 = 60_000;
 /// A replica that was silent waits this long before it rejoins, doubled each time up to eight times as long.
 const READMIT_MS: u64 = 500;
 /// The same for one that limps, from its last sign of that, up to 64 times as long.
@@ -51,7 +49,6 @@ struct Replica {
 pub(super) struct Members {
     replicas: BTreeMap<Id, Replica>,
     load: Load,
-    three: Since,
     /// Since when an awaited member is late.
     pub stalled: Since,
     /// Since when most voters are silent.
@@ -176,16 +173,19 @@ impl Agent {
         if let Some(guests) = &self.facts.moves.guests {
             next.ledger.guests.clone_from(guests);
         }
-        let own = next.members.iter().filter(|member| !next.ledger.guests.contains(&member.name));
-        let nodes: BTreeSet<Id> = own.map(|member| member.node).collect();
-        self.members.three.track(self.now, nodes.len() >= 3 && !is_stalled);
-
-        next.had_three |= self.members.three.at_least(self.now, THREE_MS);
         next.had_three &= !self.facts.resets_minimum;
         next.min_copies = self.facts.min_copies;
         next.ledger.advance(&self.facts.moves);
-        next.is_on = self.facts.wants_sync || next.ledger.partners().next().is_some();
+        next.is_auto = self.facts.auto.is_set || (next.is_auto && !self.facts.wants_sync);
+        next.is_on = self.facts.wants_sync
+            || (self.facts.auto.is_set && self.why_leave().is_none())
+            || next.ledger.partners().next().is_some();
+        next.excluded = if next.is_auto { self.excluded_nodes(&next) } else { Vec::new() };
         self.choose_members(&mut next);
+        let own = next.members.iter().filter(|member| !next.ledger.guests.contains(&member.name));
+        let nodes: BTreeSet<Id> = own.map(|member| member.node).collect();
+        next.had_three |=
+            nodes.len() >= 3 && !is_stalled && !next.is_auto && !self.facts.resets_minimum;
         self.describe_members(&mut next);
         self.choose_voters(&mut next);
         if self.has_quorum() {
@@ -194,7 +194,7 @@ impl Agent {
     }
 
     /// Keeps the members' names current, and whether any of them has persistence.
-    fn describe_members(&self, record: &mut Record) {
+    pub(super) fn describe_members(&self, record: &mut Record) {
         let was_cache = std::mem::replace(&mut record.is_cache, true);
         for member in &mut record.members {
             // A member that has just been added is always in the roster.
@@ -219,7 +219,7 @@ impl Agent {
             ledger.advance(&self.facts.moves);
             ledger != record.ledger
         };
-        let is_blocked = matches!(self.service(), Some(Service::Stalled | Service::ReadOnly));
+        let is_blocked = matches!(self.service(), Some(Service::Stalled | Service::Unconfirmed | Service::ReadOnly));
         // The members stop acknowledging once they are asked, which must not withdraw the request.
         self.facts.disk_error.is_some()
             && (is_blocked || has_due_step())
@@ -277,6 +277,7 @@ impl Agent {
         for (id, replica) in &mut self.members.replicas {
             // New sentinels find the members by their names.
             let is_eligible = may_add
+                && (!record.is_auto || self.facts.auto.is_near(*id))
                 && self
                     .roster
                     .get(id)
@@ -316,6 +317,8 @@ impl Agent {
             record.members.retain(|member| !is_predecessor(member));
             record.members.push(node.member.clone());
         }
+        record.members.retain(|member| !self.proposer.is_released(member));
+        let is_distant = |member: &Member| self.is_auto() && self.facts.auto.is_far(member.incarnation);
         let is_unfit = |member: &Member| {
             // When everything stops at once, each member's file is worth keeping in the record.
             !self.facts.is_leaving
@@ -324,9 +327,10 @@ impl Agent {
         let is_late = |member: &Member| self.members.is_late(member);
         // Each rule has the number of copies that must remain, beside the record's minimum.
         type Rule<'a> = (usize, &'a dyn Fn(&Member) -> bool);
-        let rules: [Rule; 5] = [
+        let rules: [Rule; 6] = [
             (1, &is_late),
             (1, &is_unfit),
+            (1, &is_distant),
             (1, &|member| self.members.is_slow(member) || is_late(member)),
             (2, &|member| self.holds_up_writes(member)),
             (2, &|member| self.leaves_behind(member.incarnation) || is_late(member)),

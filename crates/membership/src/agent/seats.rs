@@ -19,7 +19,8 @@ impl Agent {
         self.polls.values().any(|poll| poll.vote.id == voter && !poll.cannot_save)
     }
 
-    pub(super) fn has_quorum(&self) -> bool {
+    /// Whether the voters that answer can commit the record.
+    pub fn has_quorum(&self) -> bool {
         self.record().is_some_and(|record| record.is_quorum(|id| self.hears(id)))
     }
 

@@ -20,7 +20,9 @@ pub enum Service {
     ReadOnly,
     /// A member is late and cannot be removed. New commands are refused, and executed ones keep waiting for their commit.
     Stalled,
-    /// Most voters are silent too, so this master may have been replaced. Waiting replies are discarded.
+    /// The same, but most voters have not answered since. Commands wait until they do, or until this master is cut off.
+    Unconfirmed,
+    /// Most voters are silent too, so this master may have been replaced. Clients are disconnected, to look for the successor.
     CutOff,
     /// This group was founded in place of one that still exists.
     Displaced,
@@ -39,7 +41,7 @@ impl Agent {
             .filter(|record| record.is_on)
             .into_iter()
             .flat_map(|record| &record.members);
-        members.filter(|member| !self.members.is_late(member)).count()
+        members.filter(|it| !self.members.is_late(it) && !self.proposer.is_released(it)).count()
     }
 
     /// What this node can do for clients; `None` without a tenure.
@@ -48,10 +50,16 @@ impl Agent {
         let is_short = self.copies() < record.minimum();
         let has_stalled = |ms| self.members.stalled.at_least(self.now, ms);
         let is_unheard = self.members.unheard.at_least(self.now, UNHEARD_MS);
+        let has_answered_since = |id| {
+            let is_recent = |name| self.polled_at.get(name).copied() >= self.members.stalled.0;
+            self.polls.iter().any(|(name, poll)| poll.vote.id == id && is_recent(name))
+        };
         Some(match is_short {
             _ if is_unheard && has_stalled(DISCARD_MS) => Service::CutOff,
             _ if self.survivor().is_some() => Service::Displaced,
-            _ if has_stalled(if is_short { 0 } else { REMOVAL_MS }) => Service::Stalled,
+            _ if has_stalled(if is_short { 0 } else { REMOVAL_MS }) => {
+                if record.is_quorum(has_answered_since) { Service::Stalled } else { Service::Unconfirmed }
+            }
             true => Service::ReadOnly,
             false => Service::Full,
         })
@@ -64,7 +72,7 @@ impl Agent {
     }
 
     /// The nodes that are loading their data, if a member is absent and may be one of them.
-    fn loading(&self, record: &Record) -> Option<String> {
+    pub(super) fn loading(&self, record: &Record) -> Option<String> {
         let is_sibling = |member: &&Member| self.facts.siblings.contains(&member.name);
         let is_silent = |name: &&str| self.nodes().all(|node| node.member.name != *name);
         let absent = || record.members.iter().filter(|member| self.is_absent(member));
@@ -95,6 +103,11 @@ impl Agent {
 
     /// Adds the last resort. `absent` names the nodes that may hold more.
     fn or_accept_loss(&self, remedy: &str, absent: &str) -> String {
+        if self.is_auto() && !self.in_cluster() {
+            return format!(
+                "{remedy} If that is impossible, stop {absent} for good and run REPLICAOF NO ONE on the node that should serve."
+            );
+        }
         let name = self.polls.values().next().map_or("<name>", |poll| &poll.group_name);
         let command = if self.in_cluster() {
             "CLUSTER FAILOVER"
@@ -153,6 +166,13 @@ impl Agent {
         }
     }
 
+    /// Whether a member is needed, and neither a voter nor this node hears it.
+    pub(super) fn is_gone(&self, member: &Member) -> bool {
+        self.is_absent(member)
+            && !self.facts.acks.contains_key(&member.incarnation)
+            && !self.proposer.is_released(member)
+    }
+
     fn why_no_quorum(&self, record: &Record) -> Trouble {
         let heard = record.voters.iter().filter(|seat| self.hears(seat.id)).count();
         let mut remedy = "Start the missing voters, or start new ones and every member.".to_owned();
@@ -162,10 +182,7 @@ impl Agent {
         if let Some(poll) = self.polls.values().find(|poll| poll.cannot_save) {
             remedy = format!("Repair the disk of the voter {}. {remedy}", poll.from);
         }
-        // Without voters the roster is empty.
-        let is_gone = |member: &&Member| {
-            self.is_absent(member) && !self.facts.acks.contains_key(&member.incarnation)
-        };
+        let is_gone = |member: &&Member| self.is_gone(member);
         // A seal needs the members of every record that may have been committed, whether a proposal adds or removes them.
         let records = (self.proposer.committed().into_iter())
             .chain(&self.proposer.journal().proposed)
@@ -210,7 +227,7 @@ impl Agent {
             }
             return Some(Trouble::new(Reason::TooFewCopies, &detail, &remedy));
         }
-        if self.service() == Some(Service::Full) && self.facts.wants_sync {
+        if self.service() == Some(Service::Full) && (self.facts.wants_sync || self.facts.auto.is_set) {
             return self.facts.refusal.clone();
         }
         Some(if self.has_quorum() {
@@ -257,6 +274,12 @@ impl Agent {
                 Reason::NotMember,
                 &format!("This replica does not count as a copy: {why}."),
                 remedy,
+            )
+        } else if record.excluded.contains(&self.proposer.me().node) {
+            Trouble::new(
+                Reason::NotMember,
+                "This replica does not count as a copy: it is too far from the master for writes to wait for it.",
+                "If it should count, move it closer, or set replication-mode sync on the master.",
             )
         } else if self.leader().is_some_and(|leader| leader.cannot_save) {
             Trouble::new(
@@ -314,7 +337,7 @@ impl Agent {
         }
         let is_barred = match holders().next() {
             Some(_) => holders().all(|node| {
-                node.tenure.is_none() && !node.is_promotable() && !Agent::is_candidate(record, node)
+                node.tenure.is_none() && !node.may_lead && !Agent::is_candidate(record, node)
             }),
             None => self.best_remaining(record).is_none(),
         };

@@ -28,6 +28,9 @@ pub struct Budget {
     pub seals: u8,
     /// Lease periods. Leases are modelled only if there is one at the start.
     pub periods: u8,
+    pub releases: u8,
+    /// Proposals to switch the record off.
+    pub leaves: u8,
 }
 
 /// Node 0 starts as master, with the voters 0 to 2.
@@ -112,6 +115,13 @@ pub enum Step {
         voter: usize,
     },
     LeasePeriod,
+    Release(usize),
+    /// Takes the second node's call.
+    HearRelease(usize, usize),
+    /// Switches the record off without the voters.
+    SwitchOff(usize),
+    /// Proposes that to the voters.
+    Leave(usize),
 }
 
 /// A node's next incarnation and a voter's next ID are this much higher.
@@ -134,6 +144,8 @@ impl Budget {
             Step::Wipe(_) => &mut self.wipes,
             Step::Forget { .. } => &mut self.amnesias,
             Step::LeasePeriod => &mut self.periods,
+            Step::Release(_) => &mut self.releases,
+            Step::Leave(_) => &mut self.leaves,
             _ => return Some(self),
         };
         *count = count.checked_sub(1)?;
@@ -143,7 +155,14 @@ impl Budget {
 
 impl Node {
     fn serves(&self) -> bool {
-        self.proposer.tenure().is_some() && (!self.has_granted || waived!(WaitOutLease))
+        self.is_async_master()
+            || (self.proposer.tenure().is_some() && (!self.has_granted || waived!(WaitOutLease)))
+    }
+
+    /// It was the master when the record was switched off, and has run since. What follows its end is an asynchronous failover.
+    fn is_async_master(&self) -> bool {
+        let record = self.proposer.committed().filter(|record| !record.is_on);
+        record.and_then(Record::master).is_some_and(|master| self.proposer.holds(master))
     }
 
     fn loss_epoch(&self) -> u64 {
@@ -155,6 +174,10 @@ impl Node {
     }
 
     fn commit_offset(&self) -> usize {
+        let is_leaving = self.proposer.journal().proposed.iter().any(|record| !record.is_on);
+        if self.is_async_master() || (is_leaving && waived!(AwaitWhileLeaving)) {
+            return self.log.len();
+        }
         let joining = self.lead.joining.iter().filter(|_| !waived!(AwaitJoining));
         let awaited = self.proposer.awaited().chain(joining.map(|(member, _)| member));
         awaited.map(|member| self.acked(member)).fold(self.log.len(), usize::min)
@@ -307,6 +330,21 @@ impl State {
                 let id = old.votes[voter].id + if waived!(NewVoterId) { 0 } else { ID_STEP };
                 self.votes[voter] = Arc::new(Vote { id, ..Vote::default() });
             }
+            Step::Release(node) => {
+                let proposer = self.proposer(node);
+                proposer.release().then_some(())?;
+            }
+            Step::HearRelease(node, other) => {
+                let other = &old.nodes[other].proposer;
+                self.proposer(node).handle_release(other.floor(), &other.journal().given_up);
+            }
+            Step::SwitchOff(node) => {
+                self.proposer(node).switch_off().then_some(())?;
+                let record = self.proposer(node).committed()?.clone();
+                let at = self.records.partition_point(|it| it.0.stamp() < record.stamp());
+                self.records.insert(at, (Arc::new(record), COMMITTED));
+            }
+            Step::Leave(node) => self.amend(node, |record| record.is_on = false)?,
             Step::LeasePeriod => {
                 for node in self.nodes.iter_mut().map(Arc::make_mut) {
                     (node.has_granted, node.lead.has_lease, node.lead.lease_offset) =
@@ -321,7 +359,10 @@ impl State {
     fn react(&mut self, at: usize, has_leases: bool) {
         let node = Arc::make_mut(&mut self.nodes[at]);
         let journal = node.proposer.journal();
-        let mut must_save = node.disk.as_ref().is_some_and(|disk| disk.seal != journal.seal);
+        let mut must_save = node.disk.as_ref().is_some_and(|disk| {
+            disk.seal != journal.seal
+                || (disk.given_up != journal.given_up && !waived!(DurableRelease))
+        });
         for record in &journal.proposed {
             if let Err(at) = self.records.binary_search_by_key(&record.stamp(), |it| it.0.stamp()) {
                 self.records.insert(at, (Arc::new(record.clone()), 0));
@@ -356,7 +397,8 @@ impl State {
 
     fn judge(&self) -> Option<&'static str> {
         let lacks = |node: &Node| !node.log.starts_with(&self.acknowledged);
-        let mut records = self.current().iter().filter(|it| it.0.loss_epoch == self.loss_epoch);
+        let counts = |record: &Record| record.is_on && record.loss_epoch == self.loss_epoch;
+        let mut records = self.current().iter().filter(|it| counts(&it.0));
         if records.any(|it| it.0.members.iter().filter_map(|it| self.holder(it)).any(lacks)) {
             return Some("a member lacks an acknowledged write");
         }
@@ -410,6 +452,10 @@ impl Group {
         let master = &state.nodes[at];
         let Some(record) = master.proposer.committed().filter(|_| master.serves()) else { return };
         steps.push(Step::Write(at));
+        if !record.is_on {
+            return;
+        }
+        steps.push(Step::Leave(at));
         steps.extend(master.lead.joining.as_ref().map(|_| Step::Add(at)));
         if record.next_voters.is_empty() {
             steps.extend(self.lists.iter().map(|list| Step::Reseat(at, *list)));
@@ -478,6 +524,11 @@ impl Model for Group {
             self.master_steps(state, node, steps);
             steps.extend([true, false].map(|is_complete| Step::Restart { node, is_complete }));
             steps.push(Step::Wipe(node));
+            if self.budget.releases > 0 {
+                steps.extend([Step::Release(node), Step::SwitchOff(node)]);
+                let others = (0..self.nodes).filter(|other| *other != node);
+                steps.extend(others.map(|other| Step::HearRelease(node, other)));
+            }
         }
         for (record, entry) in state.records.iter().enumerate() {
             let voters = entry.0.seats().map(|seat| (seat.id % ID_STEP) as usize);
@@ -525,6 +576,10 @@ impl Model for Group {
                         || state.nodes.iter().any(passes_over)
                 },
             ),
+            Property::sometimes("a master serves asynchronously", |group: &Group, state: &State| {
+                group.budget.releases + group.budget.leaves == 0
+                    || state.nodes.iter().any(|node| node.is_async_master() && !node.log.is_empty())
+            }),
             Property::sometimes(
                 "a cache serves again without files",
                 |group: &Group, state: &State| {

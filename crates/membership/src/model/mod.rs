@@ -3,6 +3,7 @@
 //! Each scenario is explored completely within its bounds. It is then run again without each of the rules
 //! that it names, and must give a counterexample. `--nocapture` prints those and the numbers of states.
 
+mod entry;
 mod founding;
 mod group;
 mod handover;
@@ -82,6 +83,26 @@ pub enum Rule {
     YieldToFirstRecord,
     /// Until a group exists, a quorum is also a majority of all voters.
     CountUnlistedVoters,
+    /// A node with an open proposal releases nobody.
+    ReleaseWithoutProposals,
+    /// A node never claims under an incarnation that it has given up.
+    ReleaseForGood,
+    /// A release is on disk before anybody hears of it.
+    DurableRelease,
+    /// A node heeds a release only if it knows every record that the releasing node knew.
+    ReleaseToNewerRecord,
+    /// Only a master that every member has released switches off without the voters.
+    SwitchOffAlone,
+    /// A master that switches off through the voters waits for its members until that is committed.
+    AwaitWhileLeaving,
+    /// Nobody builds on an entry that is not known to be committed.
+    SkipOpenEntry,
+    /// An entering master acknowledges nothing from before its replicas catch up until the commit.
+    PauseToEnter,
+    /// A voter stores no entry after an asynchronous election that may still promote a replica.
+    EnterOnlySettled,
+    /// A voter that has stored an entry votes in no asynchronous election.
+    NoVoteAfterEntry,
 }
 
 thread_local! {

@@ -2,6 +2,7 @@
 
 use super::Rule::{self, *};
 use super::check;
+use super::entry::Entry;
 use super::founding::Founding;
 use super::group::{Budget, Group};
 use super::handover::Handover;
@@ -104,6 +105,34 @@ fn a_lease_outlasts_a_failover() {
 }
 
 #[test]
+fn a_release_races_a_failover() {
+    let rules = [ReleaseWithoutProposals, ReleaseForGood, ReleaseToNewerRecord, SwitchOffAlone];
+    group(2, 2, Budget { releases: 1, writes: 2, ..base() }, &rules);
+    group(3, 3, Budget { releases: 2, ..base() }, &[]);
+}
+
+#[test]
+fn a_released_node_restarts() {
+    group(2, 2, Budget { releases: 1, restarts: 1, ..base() }, &[DurableRelease]);
+}
+
+#[test]
+fn a_seal_leaves_out_a_released_member() {
+    group(2, 2, Budget { releases: 1, seals: 1, ..base() }, &[]);
+}
+
+#[test]
+fn a_failover_races_a_switch_to_asynchronous_replication() {
+    group(2, 2, Budget { leaves: 1, strays: 1, ..base() }, &[AwaitWhileLeaving]);
+}
+
+#[test]
+fn an_entry_races_an_asynchronous_failover() {
+    let rules = [SkipOpenEntry, PauseToEnter, EnterOnlySettled, NoVoteAfterEntry];
+    check(|waived| Entry { waived }, &rules);
+}
+
+#[test]
 fn new_voters_start_beside_a_survivor() {
     let rules = [ListenFirst, AwaitKnownNodes, EmptyGroupStops];
     check(|waived| Founding { cuts: 2, older_began_empty: false, waived }, &rules);
@@ -141,6 +170,8 @@ fn random_walks_through_larger_bounds_are_safe() {
             seals: up_to(4),
             periods: up_to(20),
             wipes: up_to(3),
+            releases: up_to(3),
+            leaves: up_to(1),
         };
         let (nodes, members) = (3 + usize::from(up_to(1)), 3 - usize::from(up_to(2)));
         let lists = &[[0, 1, 2], [2, 3, 4], [5, 6, 7]];

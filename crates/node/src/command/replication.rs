@@ -136,7 +136,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             return Ok(if is_drained { After::Close } else { After::Done });
         }
         if args.len() == 3 && args.is(1, "calling") {
-            cx.node.ha().take_call(args.at(2)).map_err(CommandError::new)?;
+            cx.node.ha().take_call(args.at(2)).map_err(CommandError::owned)?;
             cx.reply.ok();
             return Ok(After::Done);
         }

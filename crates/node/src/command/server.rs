@@ -254,6 +254,17 @@ impl Node {
             );
             return Err(CommandError::owned(error.to_string()));
         }
+        if prepared.config.replication_mode != old.config.replication_mode {
+            if self.access.is_machine()
+                && prepared.config.replication_mode == config::ReplicationMode::Auto
+            {
+                let why = "a group of machines is in sync or async mode";
+                return Err(CommandError::owned(SetError::not_applied("replication-mode", why).to_string()));
+            }
+            self.ha().check_mode_change(prepared.config.replication_mode).map_err(|why| {
+                CommandError::owned(SetError::not_applied("replication-mode", why).to_string())
+            })?;
+        }
         if prepared.config.dir != old.config.dir {
             prepared.config.dir = new_dir(self, &old.config, &prepared.config).map_err(|why| {
                 CommandError::owned(SetError::not_applied("dir", &why).to_string())

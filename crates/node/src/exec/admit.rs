@@ -135,6 +135,12 @@ impl Node {
             }
             return Admission::refuse("READONLY You can't write against a read only replica.");
         }
+        if is_write && replica {
+            self.ha().note_local_write();
+        }
+        if flags.contains(Flags::ADMIN) && self.waits_for_async_mode(session, command, args) {
+            return Admission::Held(HoldReason::Role(role::Hold::Draining));
+        }
         if session.subscriptions() > 0
             && session.protocol == resp::Protocol::Resp2
             && !matches!(

@@ -101,27 +101,61 @@ impl Node {
             return None;
         }
         let hold = |hold| Some(Admission::Held(HoldReason::Role(hold)));
+        let is_router = session.info.is_router.load(std::sync::atomic::Ordering::Relaxed);
         match (touches(self, session, command, args), access) {
             (Touches::Nothing, _) => None,
             // Clients still take this node for the master, so their reads go to the new one too.
             _ if self.is_replica() => hold(Hold::HandingOver),
             // If this node never serves, a held write ends in a disconnect, and a router could not replay it.
-            (_, Access::Hold)
-                if session.info.is_router.load(std::sync::atomic::Ordering::Relaxed) =>
-            {
-                Some(Admission::Refuse(NOT_APPOINTED))
-            }
-            (_, Access::Hold) => hold(Hold::Unconfirmed),
+            (_, Access::Hold) if is_router => Some(Admission::Refuse(NOT_APPOINTED)),
+            (_, Access::Hold | Access::Pause) => hold(Hold::Unconfirmed),
             // A read could lengthen the log that the successor has to finish.
             (_, Access::Serve) => hold(Hold::Draining),
             (Touches::Reads, Access::ServeReads) => None,
             (_, Access::Redirect) => Some(Admission::Refuse(CommandError::new(
                 "READONLY Another node is the master now. Ask a sentinel for it.",
             ))),
+            _ if is_router => Some(Admission::Refuse(CommandError::owned(self.ha.sync_refusal()))),
+            (_, Access::Unconfirmed) => hold(Hold::Unconfirmed),
+            // Libraries ask for the master again when a connection closes, but hand most errors to the application.
+            (_, Access::CutOff) => {
+                self.kill_client(&session.info);
+                hold(Hold::Unconfirmed)
+            }
             (_, Access::Refuse | Access::ServeReads) => {
-                Some(Admission::Refuse(CommandError::owned(self.ha.sync_refusal())))
+                let error = self.ha.sync_refusal_for_client(self.cluster.is_on());
+                Some(Admission::Refuse(CommandError::owned(error)))
             }
         }
+    }
+
+    /// Whether this command needs asynchronous replication, and `auto` is still switching to that.
+    #[cold]
+    pub(crate) fn waits_for_async_mode(
+        &self,
+        session: &Session,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) -> bool {
+        let is_needed = match command.spec.name {
+            "replicaof" | "slaveof" => {
+                !args.is(1, "no") && !self.cluster.is_on() && !self.ha().is_own_sentinel(session.id())
+            }
+            "failover" => args.iter().any(|word| word.eq_ignore_ascii_case(b"force")),
+            "cluster|setslot" => args.is(3, "importing") || args.is(3, "migrating") || self.changes_own_slots(args),
+            _ => false,
+        };
+        is_needed && self.ha().suspend_sync()
+    }
+
+    /// Whether `CLUSTER SETSLOT slot NODE id` gives this node a slot, or takes one from it.
+    fn changes_own_slots(&self, args: &Args<'_>) -> bool {
+        let slot = stdx::parse_u64(args.at(2)).and_then(|slot| u16::try_from(slot).ok());
+        let slot = slot.filter(|slot| *slot < cluster::SLOTS && args.is(3, "node"));
+        slot.zip(self.cluster.routes()).is_some_and(|(slot, routes)| {
+            let me = self.drive_cluster(|machine, _| machine.myid());
+            routes.is_mine(slot) != (args.get(4) == Some(me.as_str().as_bytes()))
+        })
     }
 
     /// A master that may yet serve caches a router's script, and only then refuses SCRIPT LOAD. Routers of every release reload
@@ -137,8 +171,10 @@ impl Node {
                 None
             }
             Access::Hold => Some(NOT_APPOINTED),
-            Access::Refuse => Some(CommandError::owned(self.ha.sync_refusal())),
-            Access::Serve | Access::ServeReads | Access::Redirect => None,
+            Access::Refuse | Access::Unconfirmed | Access::CutOff => {
+                Some(CommandError::owned(self.ha.sync_refusal()))
+            }
+            Access::Serve | Access::ServeReads | Access::Redirect | Access::Pause => None,
         }
     }
 

@@ -144,12 +144,13 @@ impl Node {
     }
 
     /// Closes the connections that get pushes.
-    pub(crate) fn close_listeners(&self) {
+    pub(crate) fn close_listeners(&self, with_routers: bool) {
         for client in self.clients.all() {
             let listens = client.is_subscribed()
                 || !client.track().is_empty()
                 || client.monitor.load(Ordering::Relaxed);
-            if listens && !client.is_sentinel() {
+            let is_spared = !with_routers && client.is_router.load(Ordering::Relaxed);
+            if listens && !client.is_sentinel() && !is_spared {
                 client.router.interrupt();
                 self.kill_client(&client);
             }

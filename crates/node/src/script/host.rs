@@ -107,6 +107,9 @@ impl ScriptHost<'_, '_> {
             if node.is_replica() && config.replica_read_only {
                 return Err(text("READONLY You can't write against a read only replica."));
             }
+            if node.is_replica() {
+                node.ha().note_local_write();
+            }
             if let Some(error) = node.refuse_writes(config, Writer::Command) {
                 return Err(error.bytes().to_vec());
             }

@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use stdx::MonoMs;
 
+use super::RoundTrips;
 use super::lag::{Behind, Lag};
 use crate::ConnId;
 
@@ -34,6 +35,7 @@ struct Mark {
     online: bool,
     /// Present if it takes part in sync mode: its incarnation, and how far it is behind.
     member: Option<(u64, Lag)>,
+    round_trips: RoundTrips,
 }
 
 /// Acknowledged offsets of all attached replicas. Shared between threads.
@@ -71,6 +73,7 @@ impl Watermarks {
             served_at: now,
             online: false,
             member: None,
+            round_trips: RoundTrips::default(),
         });
     }
 
@@ -88,7 +91,22 @@ impl Watermarks {
             mark.ack_offset = mark.ack_offset.max(Some(offset));
             mark.fsync_offset = mark.fsync_offset.max(fsynced);
             mark.ack_at = now;
+            mark.round_trips.note_ack(now, offset);
         });
+    }
+
+    /// A probe is about to follow the offset `end`. False if no replica could answer it.
+    pub(crate) fn note_probe(&self, now: MonoMs, end: u64) -> bool {
+        let mut marks = self.lock();
+        for mark in marks.iter_mut().filter(|mark| mark.online) {
+            mark.round_trips.note_probe(now, end, mark.ack_offset.unwrap_or(0));
+        }
+        marks.iter().any(|mark| mark.online)
+    }
+
+    /// What the probes have shown about each incarnation, on its newest connection.
+    pub fn round_trips(&self) -> BTreeMap<u64, RoundTrips> {
+        self.lock().iter().filter_map(|mark| Some((mark.member?.0, mark.round_trips))).collect()
     }
 
     /// The part of an ACK that concerns sync mode.

@@ -159,7 +159,9 @@ impl MasterSide {
         let applies = ttl > 0 && self.upstream == Upstream::None && !self.has_readers();
         // Redis waits for more than the time, not just for it.
         // Slots may be copied from here without a replica.
+        // Sync mode identifies writes by their offsets.
         (applies
+            && !self.watermarks.in_sync().is_on()
             && self.log.wants_stream()
             && !self.log.is_read()
             && self.log.stats().unarchived.is_none())

@@ -388,6 +388,15 @@ impl MasterSide {
         }
     }
 
+    /// Times a round trip to each replica, unless keepalives are held back. True if the log has grown.
+    pub fn probe(&self, now: MonoMs) -> bool {
+        let is_due = !self.end_stands_still() && self.watermarks.note_probe(now, self.log.offset());
+        if is_due {
+            self.log.append_getack();
+        }
+        is_due
+    }
+
     /// Replicas have to reach the log's end, so nothing is added. They acknowledge each second unasked.
     /// Source: redis 7.0 `server.c:beforeSleep`, `replication.c:replicationCron`.
     fn end_stands_still(&self) -> bool {

@@ -18,7 +18,22 @@ pub struct Binding {
     pub awaits_fsync: bool,
 }
 
+/// A replica without a record whose master may propose one. It says in each acknowledgement what a member would, but sends no
+/// more of them than an asynchronous replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Candidacy {
+    /// See [`Binding::awaits_fsync`].
+    pub awaits_fsync: bool,
+}
+
 impl ReplicaLink {
+    /// Begins or ends a [`Candidacy`]. True if that changed something.
+    pub fn stand(&mut self, candidacy: Option<Candidacy>) -> bool {
+        let is_new = std::mem::replace(&mut self.candidacy, candidacy) != candidacy;
+        self.ack_wanted |= is_new && matches!(self.state, State::Connected { .. });
+        is_new
+    }
+
     /// Changes whenever the data stops being a continuation of what was acknowledged.
     pub fn incarnation(&self) -> u64 {
         self.incarnation
@@ -85,13 +100,15 @@ impl ReplicaLink {
 
     /// The incarnation and offset to acknowledge as a member.
     pub(super) fn member_ack(&self) -> Option<(u64, u64)> {
-        let binding = self.binding.filter(|binding| {
-            !binding.is_fenced && matches!(self.state, State::Connected { .. })
-        })?;
+        let awaits_fsync = match self.binding {
+            Some(binding) => (!binding.is_fenced).then_some(binding.awaits_fsync),
+            None => self.candidacy.map(|candidacy| candidacy.awaits_fsync),
+        };
+        let awaits_fsync = awaits_fsync.filter(|_| matches!(self.state, State::Connected { .. }))?;
         let applied = self.log.offset();
         Some((
             self.incarnation,
-            if binding.awaits_fsync {
+            if awaits_fsync {
                 self.log.synced_stream_offset()?.min(applied)
             } else {
                 applied

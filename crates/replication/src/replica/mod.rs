@@ -48,7 +48,7 @@ pub use api::{
     ReplicaOfOutcome, ReplicaOptions, ReplicaOutput, SyncProgress, Whom,
 };
 
-pub use member::{Binding, MEMBER_CAPA};
+pub use member::{Binding, Candidacy, MEMBER_CAPA};
 
 use crate::event::{LogLine, format_addr};
 use crate::log::Log;
@@ -211,6 +211,7 @@ pub struct ReplicaLink {
     incarnation: u64,
     /// Present in a sync group.
     binding: Option<Binding>,
+    candidacy: Option<Candidacy>,
     /// The last acknowledgement as a member.
     member_acked: Option<(u64, u64)>,
     /// What came while an earlier part was still being dealt with.
@@ -224,6 +225,7 @@ impl ReplicaLink {
         ReplicaLink {
             incarnation: prng.next_u64(),
             binding: None,
+            candidacy: None,
             extra_capa: None,
             master_settings: None,
             member_acked: None,
@@ -623,7 +625,7 @@ impl ReplicaLink {
         }
         let member = self.member_ack();
         let has_advanced =
-            std::mem::replace(&mut self.member_acked, member) != member && member.is_some();
+            std::mem::replace(&mut self.member_acked, member) != member && member.is_some() && self.binding.is_some();
         if std::mem::take(&mut self.ack_wanted) || has_advanced {
             // Masters stop reading at the first pair that they do not know.
             let (incarnation, upto) = member.unzip();

@@ -78,6 +78,13 @@ impl Load {
         }
     }
 
+    /// From now on, as few loops serve as can do the work.
+    pub fn prefer_fewest(&self) {
+        if sys::tells_time_on_cores() {
+            self.judge.lock().unwrap_or_else(PoisonError::into_inner).0.prefer_fewest();
+        }
+    }
+
     /// The first so many loops serve.
     #[inline]
     pub fn active(&self) -> usize {

@@ -137,6 +137,11 @@ impl Balancer {
         }
     }
 
+    /// Changes the policy to [`Policy::Fewest`].
+    pub fn prefer_fewest(&mut self) {
+        self.policy = Policy::Fewest;
+    }
+
     /// Takes in one window that ended at `now` (monotonic ms); returns how many workers are to serve.
     pub fn step(&mut self, now: u64, window: Window) -> usize {
         if window.busy < QUIET_CORES {

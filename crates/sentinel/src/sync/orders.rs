@@ -5,7 +5,7 @@ use crate::api::LogLevel;
 use crate::core::Core;
 use crate::info::Which;
 use crate::model::Master;
-use membership::{Ballot, Order};
+use membership::{Ballot, GIVE_UP_MS, Order};
 use std::cmp::Reverse;
 use stdx::MonoMs;
 
@@ -65,7 +65,10 @@ pub(crate) fn failover(
     if m.sync.switchover.is_some() {
         return Err("INPROG Failover already in progress");
     }
-    if accepts_loss { accept_loss(c, m) } else { hand_over(c, m, !is_coordinated) }?;
+    // Under `auto` the plain command promotes an outdated replica, as in Redis, but never beside a master.
+    let is_masterless = m.sync.leaderless_since.is_some_and(|since| c.now().since(since) >= GIVE_UP_MS);
+    let has_no_choice = is_masterless && best_member(c, m).is_none() && super::auto::applies(c, m);
+    if accepts_loss || (has_no_choice && !is_coordinated) { accept_loss(c, m) } else { hand_over(c, m, !is_coordinated) }?;
     c.log(LogLevel::Warning, format!("Executing user requested FAILOVER of '{}'", m.name));
     Ok(())
 }
@@ -85,7 +88,7 @@ fn accept_loss(c: &mut Core, m: &mut Master) -> Result<(), &'static str> {
         let is_backup = *which == Which::Master && c.link(node.link).cmd.is_up();
         let report = report_of(c, node).or(node.sync.foreign.as_ref().filter(|_| is_backup))?;
         let summary = &report.summary;
-        (summary.is_promotable() || (*which == Which::Master && summary.is_master)).then_some((
+        (summary.may_lead || (*which == Which::Master && summary.is_master)).then_some((
             summary.tenure,
             summary.position.0,
             node.keys > 0 || summary.has_loaded_file,

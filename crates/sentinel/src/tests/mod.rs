@@ -41,6 +41,7 @@ impl Bench {
     pub fn new(conf: &str) -> Bench {
         let conf = SentinelConf::parse(conf.as_bytes()).unwrap();
         let options = Options {
+            boot_id: None,
             myid: MYID.to_string(),
             seed: 1,
             port: 26379,

@@ -300,6 +300,7 @@ impl<'a> Import<'a> {
         self.let_replicas_catch_up()?;
         self.check_file()?;
         self.wait_for_agreement()?;
+        self.agree_on_mode()?;
         self.link.say("handover");
         let (last, begun) = self.hold(&particulars)?;
         // Clients wait for the end of this.
@@ -317,6 +318,24 @@ impl<'a> Import<'a> {
         let pause_ms = begun.elapsed().as_millis() as u64;
         self.link.node().moves().update(&self.link.wanted.id, |one| one.pause_ms = pause_ms);
         result
+    }
+
+    /// Under `auto` the two shards may differ in their mode. The one in sync mode then leaves it for the handover.
+    fn agree_on_mode(&mut self) -> Result<(), String> {
+        let (node, begun) = (self.link.node(), Instant::now());
+        let is_sync = |answer: Result<Value, String>| answer.is_ok_and(|it| it.as_i64() == Some(1));
+        if node.settings().config.replication_mode == config::ReplicationMode::Sync
+            || (node.in_sync().is_serving() && is_sync(self.link.ask("MODE", &[])))
+        {
+            return Ok(());
+        }
+        while (node.ha().suspend_sync() | is_sync(self.link.ask("ASYNC", &[])))
+            && begun.elapsed() < AGREE
+        {
+            self.take_log(true)?;
+            sleep(LOOK);
+        }
+        Ok(())
     }
 
     /// Waits for this node's replicas while the source still serves, for as long as their lag shrinks.

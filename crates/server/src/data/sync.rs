@@ -1,4 +1,4 @@
-//! The thread and the files of `replication-mode sync`.
+//! The thread and the files of sync mode.
 
 mod calls;
 mod end_mark;
@@ -103,6 +103,7 @@ impl SyncThread {
             saved,
             voters.unwrap_or_default(),
             super::random_seed(),
+            os::sys::boot_id(),
             wake,
         );
         let end_mark =

@@ -227,6 +227,7 @@ fn machine_options(config: &Config) -> sentinel::Options {
             .non_empty()
             .map(|pass| String::from_utf8_lossy(pass).into_owned()),
         script_is_executable: conf::is_executable,
+        boot_id: os::sys::boot_id(),
     }
 }
 

@@ -30,7 +30,8 @@ pub fn refused_lines(given: &Loaded) -> Vec<LoadError> {
             errors.push(given.error_at(name, why));
         }
     }
-    if given.config.replication_mode != ReplicationMode::Sync {
+    // `auto` is the default of the directive, and asks for no less than a new group gives.
+    if given.config.replication_mode == ReplicationMode::Async {
         let why = "`replication-mode` belongs to the group. A new one is in sync mode, and `redoubt group set` changes that.";
         errors.extend(given.given.get("replication-mode").map(|line| line.error(why)));
     }

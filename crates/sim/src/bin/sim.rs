@@ -28,6 +28,12 @@ struct Arguments {
     /// Run the seeds of --sync in async mode, where many must fail.
     #[arg(long = "async", requires = "sync")]
     is_async: bool,
+    /// Run the seeds of --sync under `replication-mode auto`.
+    #[arg(long, requires = "sync", conflicts_with = "is_async")]
+    auto: bool,
+    /// Run lasting faults under `async` and `auto`, and check that `auto` serves wherever `async` does.
+    #[arg(long, group = "setup")]
+    availability: bool,
     /// Run --sync with `group-settings yes`, and check that no revoked login returns. Most seeds of a cluster do so anyway.
     #[arg(long, requires = "sync")]
     settings: bool,
@@ -104,10 +110,14 @@ fn main() -> ExitCode {
         Arguments { shards: true, .. } => (" --shards", &sim::shards::run),
         Arguments { moves: true, .. } => (" --moves", &cluster::moves::run),
         Arguments { data: true, .. } => (" --data", &storage::chaos::run),
-        Arguments { sync: Some(topology), is_async, settings: shares_settings, .. } => {
+        Arguments { availability: true, .. } => (" --availability", &sync::availability::run),
+        Arguments { sync: Some(topology), is_async, auto, settings: shares_settings, .. } => {
             let name = topology.to_possible_value().expect("no topology is hidden");
-            let (mode, flag) =
-                if is_async { (sync::Mode::Async, " --async") } else { (sync::Mode::Sync, "") };
+            let (mode, flag) = match (is_async, auto) {
+                (true, _) => (sync::Mode::Async, " --async"),
+                (_, true) => (sync::Mode::Auto, " --auto"),
+                _ => (sync::Mode::Sync, ""),
+            };
             let settings = if shares_settings { " --settings" } else { "" };
             (&format!(" --sync {}{flag}{settings}", name.get_name()), &move |seed| {
                 sync::run(&sync::Options {

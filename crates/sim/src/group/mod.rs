@@ -97,7 +97,7 @@ impl Options {
             }
         }
         // In sync mode the in-sync set decides, and the audit of the history checks the result.
-        if !self.config.contains("replication-mode sync") {
+        if !crate::sync::may_have_record(&self.config) {
             world.watch_selections(self.down_after);
         }
         world

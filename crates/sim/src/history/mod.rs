@@ -226,6 +226,16 @@ impl History {
         }
     }
 
+    /// The same for the operations that one server has run in a period.
+    pub fn forgive_at(&mut self, ip: std::net::IpAddr, period_us: &std::ops::Range<u64>) {
+        for op in self.0.iter_mut().filter(|op| op.server.ip() == ip) {
+            let overlaps = op.invoked_us < period_us.end && op.completed_us >= period_us.start;
+            if overlaps && op.outcome != Outcome::Refused {
+                (op.completed_us, op.outcome) = (u64::MAX, Outcome::Unknown);
+            }
+        }
+    }
+
     fn keys(&self) -> BTreeSet<&str> {
         self.0.iter().map(|op| op.key.as_str()).collect()
     }

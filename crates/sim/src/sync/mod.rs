@@ -1,8 +1,9 @@
-//! Random runs under `replication-mode sync`. They are short and dense with faults.
+//! Random runs under `replication-mode sync` or `auto`. They are short and dense with faults.
 //!
 //! After the faults the servers must serve and become whole without an operator, the clients' history must be
 //! linearizable, and no task may have vanished. Some seeds then destroy every copy of the data, which must not pass in silence.
 
+pub mod availability;
 mod load;
 pub(crate) mod nemesis;
 mod outage;
@@ -22,6 +23,7 @@ use crate::settings::{Entrances, Logins};
 use crate::{NODE_PORT, World};
 use promise::Promise;
 pub use setup::{Mode, Options, Persistence, Topology, idle_traffic};
+pub(crate) use setup::may_have_record;
 pub use switch::Switch;
 use tasks::Tasks;
 
@@ -38,13 +40,13 @@ pub fn run(options: &Options) -> World {
 }
 
 fn run_phases(world: &mut World, options: &Options) -> Result<(), String> {
-    let is_sync = options.mode == Mode::Sync;
+    let is_sync = options.mode != Mode::Async;
     recovery::wait_for_start(world, &Options { mode: options.first_mode(), ..options.clone() })?;
     options.add_clients(world);
     if is_sync && options.switch != Switch::Never {
         switch::run(world, options)?;
     }
-    let newcomers = (is_sync && options.resizes).then(|| shards::add_hosts(world));
+    let newcomers = (is_sync && options.resizes).then(|| shards::add_hosts(world, options.mode));
     let logins = options.shares_settings.then(|| {
         let nodes: Vec<_> = world.nodes().into_iter().map(|node| (node, NODE_PORT)).collect();
         Logins::start(world, Entrances { changes: nodes.clone(), nodes, password: None })

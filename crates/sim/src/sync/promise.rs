@@ -10,6 +10,7 @@ use membership::{Id, Journal, Member, Record, Stamp, Vote};
 use serde::Deserialize;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 
 /// Less than any restart takes.
@@ -41,6 +42,8 @@ struct Host {
     disk_failed_us: u64,
     /// When it last lost its data, or gave it up for a full sync.
     lost_us: u64,
+    /// The periods in which it was an asynchronous master with a new disk.
+    unbound_us: Vec<Range<u64>>,
 }
 
 /// A Sentinel group or a shard.
@@ -63,6 +66,13 @@ pub struct Promise {
     pub loss_us: Option<u64>,
     /// The records are from a mode switch, during which an asynchronous failover may have lost writes.
     follows_switch: bool,
+    /// How many log lines had been written at the last audit.
+    audited_lines: usize,
+}
+
+/// Whether a log line announces a failover without a record.
+pub fn is_asynchronous_failover(text: &str) -> bool {
+    text.starts_with("+possible-loss") && text.contains("asynchronous")
 }
 
 impl Promise {
@@ -74,6 +84,7 @@ impl Promise {
             births: BTreeMap::new(),
             groups: BTreeMap::new(),
             loss_us: None,
+            audited_lines: world.log.len(),
             follows_switch: options.switch != Switch::Never,
         }));
         promise.borrow_mut().look(world);
@@ -86,6 +97,28 @@ impl Promise {
     /// True if a loss may be announced, or an operator be needed.
     pub fn is_void(&self) -> bool {
         self.groups.values().any(|group| group.is_void)
+    }
+
+    /// Under `auto`, excuses the operations that the mode does not protect: those before an announced asynchronous failover had
+    /// settled, and those of a node that had lost its disk and had yet to hear of its group. The mode must not flap.
+    pub fn excuse_asynchronous_periods(&mut self, world: &mut World) -> Result<(), String> {
+        let lines = &world.log[std::mem::replace(&mut self.audited_lines, world.log.len())..];
+        let is_announced = lines.iter().any(|line| is_asynchronous_failover(&line.text));
+        let leaves = lines.iter().filter(|line| line.text.starts_with("-sync-mode A")).count();
+        world.report.count("auto: switches to asynchronous replication", leaves as u64);
+        if is_announced {
+            world.report.count("auto: asynchronous failover announced", 1);
+            world.history.borrow_mut().forgive(world.now_us());
+        }
+        for (node, host) in &self.hosts {
+            for period in &host.unbound_us {
+                world.history.borrow_mut().forgive_at(world.sim.ip(*node), period);
+            }
+        }
+        match leaves <= 2 * world.masters().len() {
+            true => Ok(()),
+            false => Err(format!("the mode was switched off {leaves} times")),
+        }
     }
 
     /// True if the promise will hold after this fault, unless a proposal is on its way.
@@ -257,6 +290,15 @@ impl Promise {
             let is_unsaved = has_just_exited && now_us < host.disk_failed_us + 1_100_000;
             if self.persistence == Persistence::Off || is_unsaved {
                 host.lost_us = host.lost_us.max(machine.exited_us);
+            }
+        }
+        let is_unbound = world.node(node, |node| !node.is_replica() && !node.in_sync().is_on());
+        if is_unbound == Some(true) && machine.disk_replaced_us > 0 {
+            let (from, to) = (now_us.saturating_sub(LOOK_MS * 1000), now_us + LOOK_MS * 1000);
+            match host.unbound_us.last_mut().filter(|last| last.end >= from) {
+                Some(last) => last.end = to,
+                None if now_us < machine.started_us + 100_000 => host.unbound_us.push(machine.started_us..to),
+                None => {}
             }
         }
         let Some(id) = world.node(node, |node| node.repl().link().incarnation()) else { return };

@@ -41,7 +41,7 @@ pub fn is_whole(world: &World, options: &Options) -> Result<(), String> {
         let copies = 1 + nodes.iter().filter(follows).count();
         let [counted, reason] =
             ["sync_copies", "sync_reason"].map(|name| field(world, master, name));
-        if options.mode == Mode::Sync && counted != copies.to_string() {
+        if options.mode != Mode::Async && counted != copies.to_string() {
             return Err(format!("node{master} has {counted} of {copies} copies ({reason})"));
         }
         linked += copies;
@@ -96,10 +96,12 @@ pub fn act_as_operator(world: &mut World, options: &Options, promise: &RefCell<P
 /// Does what a blocked node advises, if that is to accept a loss.
 fn accept_loss(world: &mut World) {
     let mut blocked = world.nodes();
-    blocked.retain(|node| field(world, *node, "sync_remedy").contains("ACCEPT-LOSS"));
+    let advises = |world: &World, node, words| field(world, node, "sync_remedy").contains(words);
+    blocked.retain(|node| advises(world, *node, "ACCEPT-LOSS") || advises(world, *node, "NO ONE"));
     let Some(node) = world.pick(&blocked) else { return };
     world.report.count("beyond the promise: ACCEPT-LOSS sent", 1);
     match world.pick(&world.sentinels()) {
+        _ if advises(world, node, "NO ONE") => world.send(node, &["REPLICAOF", "NO", "ONE"]),
         Some(host) => world.send(host, &["SENTINEL", "FAILOVER", group::NAME, "ACCEPT-LOSS"]),
         None => world.send(node, &["CLUSTER", "FAILOVER", "ACCEPT-LOSS"]),
     };
@@ -131,6 +133,9 @@ pub fn recover_and_audit(
     {
         world.report.count("beyond the promise: loss announced", 1);
         world.history.borrow_mut().forgive(at_us);
+    }
+    if options.mode == Mode::Auto {
+        promise.borrow_mut().excuse_asynchronous_periods(world)?;
     }
     world.audit_against(&data).anomaly().map_or(Ok(()), Err)
 }

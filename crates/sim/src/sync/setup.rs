@@ -26,11 +26,29 @@ pub enum Mode {
     Async,
     /// Must pass them.
     Sync,
+    /// Must pass them too, unless it announces an asynchronous failover.
+    Auto,
+}
+
+impl Mode {
+    /// The directive's value.
+    pub fn word(self) -> &'static str {
+        match self {
+            Mode::Async => "async",
+            Mode::Sync => "sync",
+            Mode::Auto => "auto",
+        }
+    }
+}
+
+/// Whether a node with these directives takes part in sync mode.
+pub(crate) fn may_have_record(config: &str) -> bool {
+    [Mode::Sync, Mode::Auto].iter().any(|mode| config.contains(&mode.to_string()))
 }
 
 impl fmt::Display for Mode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == Mode::Sync { "replication-mode sync" } else { "" })
+        write!(f, "replication-mode {}", self.word())
     }
 }
 
@@ -45,6 +63,17 @@ pub enum Persistence {
     EverySecond,
     /// An AOF with `appendfsync always`.
     Always,
+}
+
+impl Persistence {
+    pub(super) fn directives(self) -> &'static str {
+        match self {
+            Persistence::Off => "save \"\"",
+            Persistence::Snapshots => "save 2 1",
+            Persistence::EverySecond => "save \"\"\nappendonly yes",
+            Persistence::Always => "save \"\"\nappendonly yes\nappendfsync always",
+        }
+    }
 }
 
 /// The settings of a run.
@@ -111,12 +140,7 @@ impl Options {
     }
 
     fn config(&self, prng: &mut Prng) -> String {
-        let persistence = match self.persistence {
-            Persistence::Off => "save \"\"",
-            Persistence::Snapshots => "save 2 1",
-            Persistence::EverySecond => "save \"\"\nappendonly yes",
-            Persistence::Always => "save \"\"\nappendonly yes\nappendfsync always",
-        };
+        let persistence = self.persistence.directives();
         let sync = format!(
             "sync-ack-timeout {}\nsync-min-copies {}",
             self.ack_timeout_ms,
@@ -127,7 +151,7 @@ impl Options {
             "{}\n{}\n{persistence}\nthreads {}\ndatabases 1\nrepl-timeout 5\n\
              repl-ping-replica-period 1\nauto-aof-rewrite-min-size 8kb",
             self.mode,
-            if self.mode == Mode::Sync { &sync } else { "" },
+            if self.mode == Mode::Async { "" } else { &sync },
             prng.between(1, 2),
         )
     }

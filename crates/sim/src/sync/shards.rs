@@ -1,6 +1,6 @@
 //! What only a cluster goes through: a shard is added and removed under load, and a zone is lost.
 
-use super::Options;
+use super::{Mode, Options};
 use super::recovery::{RECOVERY_MS, field, is_whole, write_everywhere};
 use crate::chaos::{pick, settle};
 use crate::cluster::{self, ZONES};
@@ -21,12 +21,12 @@ fn shard_of(world: &World, master: HostId) -> Vec<HostId> {
 }
 
 /// Adds as many hosts as a shard has, each in another zone. They do not run yet.
-pub fn add_hosts(world: &mut World) -> Vec<HostId> {
+pub fn add_hosts(world: &mut World, mode: Mode) -> Vec<HostId> {
     let (config, count) = (world.machines[0].config.clone(), world.nodes().len() / 3);
     let add = |zone| {
         world.add(
             Program::Node,
-            &format!("{config}\nreplication-mode sync\navailability-zone {zone}"),
+            &format!("{config}\n{mode}\navailability-zone {zone}"),
         )
     };
     ZONES[..count].iter().map(add).collect()
@@ -162,7 +162,7 @@ mod tests {
                 .start();
         let options = Options::new(Topology::Cluster, 1);
         recovery::wait_for_start(&mut world, &options).unwrap();
-        let hosts = add_hosts(&mut world);
+        let hosts = add_hosts(&mut world, Mode::Sync);
         grow(&mut world, &options, &hosts).unwrap();
         drain(&mut world).unwrap();
         world.run_ms(3000);

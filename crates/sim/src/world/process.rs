@@ -101,7 +101,7 @@ impl World {
             expected_exit: 0,
         });
         self.configure(host, config);
-        self.checks.bus.is_sync |= config.contains("replication-mode sync");
+        self.checks.bus.is_sync |= crate::sync::may_have_record(config);
         if program == Program::Sentinel || config.contains("cluster-enabled yes") {
             self.sim.tap(host);
         }
@@ -130,7 +130,8 @@ impl World {
                 self.machines[host].config = format!("--protected-mode no {config}");
                 return;
             }
-            _ => "enable-debug-command yes\nrepl-diskless-sync-delay 0\n",
+            // A scenario names its mode if it is about another one.
+            _ => "enable-debug-command yes\nrepl-diskless-sync-delay 0\nreplication-mode async\n",
         };
         self.machines[host].config =
             format!("port {}\nprotected-mode no\n{base}{config}\n", self.addr(host).port());

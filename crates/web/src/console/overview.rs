@@ -14,7 +14,7 @@ use super::watch::{Member, Members};
 
 const FAILOVERS_MAX: usize = 50;
 /// The INFO fields that the page uses, by prefix.
-const SHOWN_FIELDS: [&str; 20] = [
+const SHOWN_FIELDS: [&str; 21] = [
     "backup_",
     "cluster_state",
     "role",
@@ -31,6 +31,7 @@ const SHOWN_FIELDS: [&str; 20] = [
     "total_commands",
     "master_",
     "replication_mode",
+    "async_",
     "sync_",
     "users_",
     "settings_",

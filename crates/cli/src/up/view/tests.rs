@@ -34,6 +34,7 @@ fn snapshot() -> Snapshot {
         connected_replicas: Some(if master { 2 } else { 0 }),
         cluster: None,
         sync: None,
+        why_asynchronous: None,
     };
     let sentinel = |n: u16| SentinelStatus {
         member: member(&format!("sentinel-{n}"), 26378 + n, MemberState::Running),

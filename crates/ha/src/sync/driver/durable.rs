@@ -80,11 +80,12 @@ impl SyncDriver {
     }
 
     /// Whether the file has all that others may rely on, however the write in progress ends.
-    pub(super) fn is_journal_saved(&self) -> bool {
+    pub(in crate::sync) fn is_journal_saved(&self) -> bool {
         let journal = &self.file.journal;
         let has_it = |SyncFile { journal: saved, complete, .. }: &SyncFile| {
             (saved.node, saved.seal, complete) == (journal.node, journal.seal, &self.file.complete)
                 && journal.proposed.iter().all(|record| saved.proposed.contains(record))
+                && saved.given_up == journal.given_up
         };
         self.saved.as_ref().is_some_and(has_it) && self.saving.iter().all(|(file, _)| has_it(file))
     }

@@ -1,7 +1,6 @@
 //! Reads the state of the node for the agent.
 
 use super::SyncDriver;
-use crate::sync::settings::may_diverge;
 use crate::{Ha, WriteFault};
 use config::{Config, ReplicationMode};
 use membership::{Ballot, Facts, Id, Trouble};
@@ -14,6 +13,10 @@ type Unfit = (&'static str, &'static str);
 
 fn first(causes: &[(bool, Unfit)]) -> Option<Unfit> {
     causes.iter().find_map(|(applies, cause)| applies.then_some(*cause))
+}
+
+fn evicts_as_replica(config: &Config) -> bool {
+    !config.replica_ignore_maxmemory && config.maxmemory != config::Maxmemory::default()
 }
 
 /// Why this master would refuse or hold writes in any mode. The reasons are those of the health probes.
@@ -39,8 +42,10 @@ impl SyncDriver {
         let (config, gate) = (&ha.plane.config(), ha.in_sync());
         let incarnation = self.track_divergence(ha, config);
         let (status, ids) = (ha.repl.link.lock().status(now), ha.log.ids());
-        let barred = self.why_barred(config);
-        let unfit = first(&[
+        let is_auto = self.agent.is_auto();
+        // Asynchronous replication would promote such a replica, so `auto` must not take it for one that never may be.
+        let barred = Self::why_barred(config).or(self.why_diverged().filter(|_| !is_auto));
+        let unfit = self.why_diverged().or(first(&[
             (
                 status.as_ref().is_some_and(|status| status.is_faulted),
                 ("it cannot apply its master's writes", "Remove the cause that its log names."),
@@ -50,7 +55,7 @@ impl SyncDriver {
                 super::is_stopping_replica(ha),
                 ("it is shutting down", "Start it again, or run SHUTDOWN ABORT."),
             ),
-        ]);
+        ]));
         let offset = status.map_or_else(|| ha.log.offset(), |status| status.applied_offset);
         let leads = self.agent.proposer().tenure().is_some();
         let mandate = *crate::lock(&ha.sync.mandate);
@@ -78,6 +83,7 @@ impl SyncDriver {
             is_linked: ha.repl.is_link_up(),
             is_serving: gate.is_serving(),
             is_leaving: ha.plane.is_shutting_down() || ha.role.ask(RoleMachine::is_switching),
+            is_stopping: ha.plane.is_shutting_down(),
             acks: gate
                 .acks()
                 .into_iter()
@@ -92,11 +98,12 @@ impl SyncDriver {
             min_copies: config.sync_min_copies.0,
             resets_minimum: self.resets_minimum(ha, config),
             ack_timeout_ms: config.sync_ack_timeout,
-            drops_limping: ha.sync.drops_limping.load(SeqCst),
+            drops_limping: is_auto || ha.sync.drops_limping.load(SeqCst),
             disk_error: self.disk_error.clone(),
             refusal: leads.then(|| refusal(ha, config)).flatten(),
             unix_secs: u64::try_from(ha.plane.clocks().1.secs()).unwrap_or(0),
             settings: ha.plane.storage().settings,
+            auto: self.auto_facts(ha, now, config),
             ..Facts::default()
         };
         self.needs_record &= facts.wants_sync;
@@ -107,8 +114,8 @@ impl SyncDriver {
         } else {
             self.forget_silent_sentinels(ha, now);
             self.add_call_facts(ha, now, &mut facts);
-            if facts.wants_sync && self.agent.record().is_none() {
-                facts.obstacle = self.group_obstacle(ha, now);
+            if facts.auto.is_set || (facts.wants_sync && self.agent.record().is_none()) {
+                self.add_sentinel_facts(ha, now, &mut facts);
             }
         }
         facts
@@ -118,13 +125,19 @@ impl SyncDriver {
     fn track_divergence(&mut self, ha: &Ha<'_>, config: &Config) -> Id {
         let mut link = ha.repl.link.lock();
         // A master's data is the group's.
-        let leads = self.agent.proposer().tenure().is_some();
-        self.diverged.take_if(|incarnation| *incarnation != link.incarnation() || leads);
-        if may_diverge(config)
-            && ha.is_replica()
-            && self.diverged.is_none()
-            && self.agent.is_bound()
+        let leads = self.agent.proposer().tenure().is_some()
+            || (!ha.is_replica() && !self.agent.is_bound());
+        let has_local_write = &ha.sync.auto.has_local_write;
+        if self.diverged.take_if(|incarnation| *incarnation != link.incarnation() || leads).is_some()
+            || leads
         {
+            has_local_write.store(false, SeqCst);
+        }
+        let diverges = match self.agent.is_auto() {
+            true => evicts_as_replica(config) || has_local_write.load(SeqCst),
+            false => (evicts_as_replica(config) || !config.replica_read_only) && self.agent.is_bound(),
+        };
+        if diverges && ha.is_replica() && self.diverged.is_none() {
             link.reincarnate();
             self.diverged = Some(link.incarnation());
         }
@@ -135,7 +148,7 @@ impl SyncDriver {
     }
 
     /// Why this node must never be promoted.
-    fn why_barred(&self, config: &Config) -> Option<Unfit> {
+    fn why_barred(config: &Config) -> Option<Unfit> {
         first(&[
             (
                 config.replica_priority == 0 && !config.cluster_enabled,
@@ -145,14 +158,16 @@ impl SyncDriver {
                 config.cluster_replica_no_failover && config.cluster_enabled,
                 ("cluster-replica-no-failover is set", "Change that if it should count."),
             ),
-            (
-                self.diverged.is_some(),
-                (
-                    "replica-read-only or replica-ignore-maxmemory has been off since its last full sync",
-                    "If it should count, turn both on and restart it without its RDB and AOF.",
-                ),
-            ),
         ])
+    }
+
+    fn why_diverged(&self) -> Option<Unfit> {
+        self.diverged.map(|_| {
+            (
+                "replica-read-only or replica-ignore-maxmemory has been off since its last full sync",
+                "If it should count, turn both on and restart it without its RDB and AOF.",
+            )
+        })
     }
 
     fn position(

@@ -18,7 +18,7 @@ impl SyncDriver {
         let link = ha.repl.link.lock();
         let master = link.introduction().and_then(|master| master.appointment);
         let follows = link.link_state() == LinkState::Connected
-            && master.is_some_and(|master| master.ballot[..2] >= loss[..]);
+            && (!record.is_on || master.is_some_and(|master| master.ballot[..2] >= loss[..]));
         if follows || record.has_incarnation(link.incarnation()) {
             self.file.settled_loss = Some(loss);
         }

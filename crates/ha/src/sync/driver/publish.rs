@@ -14,6 +14,7 @@ impl SyncDriver {
         if self.exchange.is_none() {
             report.callers = lock(&ha.sync.callers).keys().cloned().collect();
             report.strays = lock(&ha.sync.calls).strays();
+            report.replicas = if self.agent.is_auto() { ha.repl.master.online_conns().len() } else { 0 };
         }
         let tenure = self.agent.record().zip(self.agent.proposer().tenure());
         let is_removable = |record: &Record| {
@@ -43,16 +44,21 @@ impl SyncDriver {
             has_stopped: self.has_stopped && self.has_tried_to_save(),
             is_outsider: !self.has_joined || self.agent.is_displaced(),
             is_refusing: self.is_refusing,
-            is_removable: report
-                .committed
-                .as_ref()
-                .is_some_and(|record| record.is_on && is_removable(record)),
+            is_removable: (report.committed.as_ref())
+                .is_some_and(|record| record.is_on && is_removable(record))
+                || (self.agent.needs_release() && !self.calling.has_released),
             is_in_touch: self.agent.record().is_none()
                 || ((self.agent.is_member() || !report.summary.may_lead)
                     && self.agent.hears_most_voters(|_| true)),
             group_name: self.file.group_name.clone(),
             was_master: self.file.was_master,
             settled_loss: self.file.settled_loss,
+            is_auto: self.agent.is_auto(),
+            is_entering: self.agent.is_entering(),
+            promotion: self.agent.judge_promotion(),
+            can_amend: tenure.is_some() && self.agent.has_quorum(),
+            is_masterless: self.agent.is_masterless(),
+            why_asynchronous: self.agent.why_asynchronous(),
         };
         let before =
             std::mem::replace(&mut *lock(&ha.sync.published), shown).report.unwrap_or_default();
@@ -60,11 +66,20 @@ impl SyncDriver {
         if is_news {
             log_changes(ha, &before, &report);
             self.log_lapses(ha, &before, &report);
+            self.log_leaving(ha, &before, &report);
             if self.exchange.is_none() {
                 ha.plane.tell_sentinels(role::SYNC_BELL);
             }
         }
         self.send_envelopes(ha, now, &report, disk) || is_news
+    }
+
+    fn log_leaving(&self, ha: &Ha<'_>, before: &Report, report: &Report) {
+        let was_on = before.committed.as_ref().is_some_and(|it| it.is_on && it.is_auto);
+        if was_on && report.group.is_none() && report.summary.is_master && report.summary.is_auto {
+            let why = self.agent.why_asynchronous().map(|it| it.detail).unwrap_or_default();
+            ha.plane.log(3, &format!("-sync-mode A failover can lose writes from now on. {why}"));
+        }
     }
 
     fn log_lapses(&self, ha: &Ha<'_>, before: &Report, report: &Report) {

@@ -208,7 +208,7 @@ fn show(reply: &mut Reply, one: &SlotMove) {
 }
 
 /// CLUSTER SYNCSLOTS COPY id target from to [from to ...] | READ id | HOLD id target from to [from to ...] |
-/// GIVE id | END id [FAILED] | SIZE id target from to [from to ...] | RING id | SCRIPTS id | ROUTERS id
+/// GIVE id | END id [FAILED] | SIZE id target from to [from to ...] | RING id | SCRIPTS id | ROUTERS id | MODE id | ASYNC id
 pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if cx.in_exec {
         return Err(CommandError::new("ERR CLUSTER SYNCSLOTS is not allowed in transactions"));
@@ -228,6 +228,14 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         return order_with(cx, |machine, now| {
             machine.give_slots(now, &id).map(|config_epoch| config_epoch.to_string())
         });
+    }
+    if args.len() == 4 && args.is(2, "mode") {
+        cx.reply.integer(cx.node.in_sync().is_serving().into());
+        return Ok(After::Done);
+    }
+    if args.len() == 4 && args.is(2, "async") {
+        cx.reply.integer(cx.node.ha().suspend_sync().into());
+        return Ok(After::Done);
     }
     if args.len() == 4 && args.is(2, "ring") {
         if !cx.node.in_sync().is_serving() {

@@ -9,7 +9,7 @@ use topology::Address;
 pub fn check_mode(vars: &BTreeMap<String, String>) -> Result<(), String> {
     match vars.get("REDOUBT_REPLICATION_MODE") {
         Some(value) if names_replica(value).is_some() => Err(format!(
-            "REDOUBT_REPLICATION_MODE={value}: it must be async or sync. To set the role, use \
+            "REDOUBT_REPLICATION_MODE={value}: it must be auto, sync or async. To set the role, use \
              REDIS_REPLICATION_MODE={value}."
         )),
         _ => Ok(()),

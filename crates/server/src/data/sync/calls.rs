@@ -2,7 +2,7 @@
 
 use crate::data::moved;
 use crate::io::worker::Shared;
-use membership::{Call, SPLIT_REPLY};
+use membership::{Call, NO_RECORD_REPLY, OFF_REPLY, SPLIT_REPLY};
 use node::{CallOutcome, Callee};
 use std::sync::Arc;
 
@@ -23,6 +23,7 @@ fn make(shared: &Shared, callee: &Callee, call: Call) -> Option<CallOutcome> {
     let settings = shared.node.shared_settings();
     let own = node::replica_options(&settings.config);
     let host = own.announce_ip.or(local.map(|ip| ip.to_string()))?;
+    let has_release = !call.released.is_empty();
     let text = membership::encode(&Call { from: format!("{host}:{}", own.listening_port), ..call });
     let message = format!("calling {text}");
     let words = match callee.is_sentinel {
@@ -41,7 +42,13 @@ fn make(shared: &Shared, callee: &Callee, call: Call) -> Option<CallOutcome> {
     {
         reply = error(client.call(&words).ok()?);
     }
+    if let Some(record) = reply.strip_prefix(OFF_REPLY.as_bytes()) {
+        return membership::decode(record).ok().map(CallOutcome::SwitchedOff);
+    }
     Some(match &reply[..] {
+        b"" if has_release => CallOutcome::Released,
+        text if text == NO_RECORD_REPLY.as_bytes() => CallOutcome::NoRecord,
+        text if text.starts_with(b"ERR Unrecognized REPLCONF option") => CallOutcome::Foreign,
         b"" => CallOutcome::Ended,
         text if text == SPLIT_REPLY.as_bytes() => CallOutcome::Split,
         text if text.starts_with(b"NO") => CallOutcome::Denied,

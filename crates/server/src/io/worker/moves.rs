@@ -69,6 +69,9 @@ impl EventLoop {
         if !is_idle {
             moves.load.count_thread(index, &mut self.counted, now_us);
         }
+        if index == 0 && self.shared.node.in_sync().awaits_members() {
+            moves.load.prefer_fewest();
+        }
         match (index, is_idle) {
             (0, true) => moves.load.skip_window(now_us),
             (0, false) => moves.load.end_window(
