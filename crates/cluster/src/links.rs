@@ -139,6 +139,9 @@ impl Cluster {
     }
 
     pub(crate) fn connect_failed(&mut self, conn: ConnId, cause: &str) {
+        if let Some(ix) = self.conns.get(&conn).and_then(|state| state.to) {
+            self.note_refusal(ix);
+        }
         self.link_failed(conn, cause);
         self.gone(conn);
     }

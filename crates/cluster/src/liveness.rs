@@ -6,6 +6,7 @@
 use crate::machine::{CRON_MS, Cluster};
 use crate::node::{Ix, Node};
 use membership::AutoTimeout;
+use std::collections::BTreeSet;
 use stdx::MonoMs;
 
 #[derive(Debug, Default)]
@@ -15,6 +16,8 @@ pub(crate) struct Liveness {
     timeout: AutoTimeout,
     /// When this process last woke from a stall.
     woke_at: MonoMs,
+    /// The nodes that have crashed since their last message.
+    crashed: BTreeSet<Ix>,
 }
 
 impl Liveness {
@@ -55,11 +58,20 @@ impl Cluster {
         *is_on && node.slots > 0 && node.data_received.zip(node.ping_sent).is_some_and(is_due)
     }
 
+    /// A connection to this node has failed. If the node had closed the previous one, it has crashed, and its silence is no false alarm.
+    pub(crate) fn note_refusal(&mut self, ix: Ix) {
+        self.liveness.crashed.retain(|ix| self.nodes.contains_key(ix));
+        if self.nodes.get(&ix).is_some_and(|node| node.broken.is_some()) {
+            self.liveness.crashed.insert(ix);
+        }
+    }
+
     /// A message has come from this node. Call it before the node's times change.
     pub(crate) fn note_answer(&mut self, ix: Ix) {
+        let had_crashed = self.liveness.crashed.remove(&ix);
         let (now, node) = (self.now.mono, self.node(ix));
         if let Some((heard, asked)) =
-            node.data_received.zip(node.ping_sent).filter(|_| node.is_master())
+            node.data_received.zip(node.ping_sent).filter(|_| node.is_master() && !had_crashed)
         {
             let ms = now.since(heard.max(asked).max(self.liveness.woke_at));
             self.liveness.timeout.note_silence(now, ms);

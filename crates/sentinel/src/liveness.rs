@@ -46,6 +46,8 @@ pub(crate) struct Liveness {
     wants_sample: bool,
     /// A silence that has not ended: the data node's link, which outlasts a failover, and the start.
     silence: Option<(LinkId, MonoMs)>,
+    /// When the data node's connection was last seen closed from its side.
+    closed_at: Option<MonoMs>,
 }
 
 /// What replaces the ordinary timeout.
@@ -158,11 +160,44 @@ fn ask(c: &mut Core, m: &mut Master, peer: String) {
 
 /// Learns from a silence that is over. This sentinel's own stalls are not part of it.
 fn end_silence(c: &Core, m: &mut Master) {
-    let Some((id, since)) = m.liveness.silence else { return };
+    let Some((id, _)) = m.liveness.silence else { return };
+    let link = c.links.get(&id);
     let witnessed = Some(m.liveness.answered_at).filter(|_| id == m.node.link);
-    let heard = c.links.get(&id).map(|link| link.last_pong).max(witnessed);
-    if let Some(at) = heard.filter(|at| *at > since) {
-        m.liveness.silence = None;
-        m.liveness.timeout.note_silence(at, at.since(since.max(c.last_late)));
+    let heard = link.map(|link| link.last_pong).max(witnessed);
+    let is_closed = link.is_some_and(|link| link.proof.is_some());
+    m.liveness.observe(c.now(), is_closed, heard, c.last_late);
+}
+
+impl Liveness {
+    /// A process that has closed its connection has crashed. That is no false alarm, however soon the node is back.
+    fn observe(&mut self, now: MonoMs, is_closed: bool, heard: Option<MonoMs>, woke: MonoMs) {
+        if is_closed {
+            self.closed_at = Some(now);
+        }
+        let Some((_, since)) = self.silence else { return };
+        if let Some(at) = heard.filter(|at| *at > since) {
+            self.silence = None;
+            if self.closed_at < Some(since) {
+                self.timeout.note_silence(at, at.since(since.max(woke)));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crash_with_a_quick_restart_is_no_false_alarm() {
+        let mut liveness = Liveness::default();
+        let mut timeout_after = |since: u64, has_crashed| {
+            liveness.silence = Some((LinkId(1), MonoMs(since)));
+            liveness.observe(MonoMs(since + 200), has_crashed, Some(MonoMs(since)), MonoMs(0));
+            let end = MonoMs(since + 800);
+            liveness.observe(end, false, Some(end), MonoMs(0));
+            liveness.timeout.ms(end)
+        };
+        assert_eq!([timeout_after(1000, true), timeout_after(5000, false)], [500, 1000]);
     }
 }

@@ -112,3 +112,36 @@ fn open_slots_are_told_once_for_many() {
     let told: Vec<u8> = news.map(|(_, news)| news.header.message_flags & OPEN_SLOTS).collect();
     assert_eq!(told, [OPEN_SLOTS, 0]);
 }
+
+#[test]
+fn a_crash_with_a_quick_restart_is_no_false_alarm() {
+    for has_crashed in [true, false] {
+        let (mut bench, one, two) = linked();
+        bench.machine.set_auto_timeout(true);
+        let answer =
+            |bench: &mut Bench, digit, epoch, slots: std::ops::RangeInclusive<u16>, conn| {
+                let header = header_of(id(digit), epoch, slots.collect());
+                bench.receive(conn, &header, &super::beat(Beat::Pong));
+            };
+        // Runs until a ping has gone out on this connection.
+        let await_ping = |bench: &mut Bench, conn| {
+            bench.sent.clear();
+            while bench.sent.iter().all(|(to, _)| *to != conn) {
+                bench.run_ms(50);
+            }
+        };
+        answer(&mut bench, b'1', 1, 5001..=10_000, one);
+        await_ping(&mut bench, one);
+        if has_crashed {
+            bench.input(Input::Closed { conn: one });
+        }
+        refuse_all(&mut bench, 700);
+        let inbound = bench.accept(1);
+        answer(&mut bench, b'1', 1, 5001..=10_000, inbound);
+
+        answer(&mut bench, b'2', 2, 10_001..=16_383, two);
+        await_ping(&mut bench, two);
+        bench.run_ms(700);
+        assert_eq!(flags(&bench, b'2').has(Flags::PFAIL), has_crashed);
+    }
+}

@@ -11,6 +11,8 @@ use stdx::MonoMs;
 const READMIT_MS: u64 = 500;
 /// The same for one that limps, from its last sign of that, up to 64 times as long.
 const LIMP_READMIT_MS: u64 = 5000;
+/// One limp is forgotten for each period of this length without a limp.
+const LIMP_MEMORY_MS: u64 = 300_000;
 /// How much longer than the first replica another may need to connect to a new master, before that counts towards a lapse.
 const CONNECT_MS: u64 = 200;
 /// A longer pause between two steps means that the master itself has stalled.
@@ -40,9 +42,25 @@ struct Replica {
     lapses: Lapses,
     /// How long it has not connected to this master, while another replica has.
     unlinked_ms: u64,
-    /// How often it began to limp, and until when it counts as limping.
-    limps: u32,
-    limps_until: MonoMs,
+    limps: Limps,
+}
+
+#[derive(Debug, Default)]
+struct Limps {
+    /// How often the replica has lately begun to limp.
+    count: u64,
+    /// Until when it counts as limping.
+    until: MonoMs,
+}
+
+impl Limps {
+    fn note(&mut self, now: MonoMs) {
+        if now >= self.until {
+            let forgotten = now.since(self.until) / LIMP_MEMORY_MS;
+            self.count = (self.count.saturating_sub(forgotten) + 1).min(7);
+        }
+        self.until = now + (LIMP_READMIT_MS << (self.count - 1));
+    }
 }
 
 #[derive(Debug, Default)]
@@ -118,7 +136,7 @@ impl Agent {
             // A master that stalls cannot time its replicas.
             let lags = replica.lapses.is_repeating() && self.stalls.is_steady();
             let limps = lags || self.roster.get(id).is_some_and(|node| node.keeps_stalling);
-            if limps || now < replica.limps_until {
+            if limps || now < replica.limps.until {
                 limping.push((*id, limps, replica));
             } else {
                 has_steady_member |=
@@ -131,8 +149,7 @@ impl Agent {
         }
         for (id, limps, replica) in limping {
             if limps {
-                replica.limps += u32::from(now >= replica.limps_until);
-                replica.limps_until = now + (LIMP_READMIT_MS << (replica.limps - 1).min(6));
+                replica.limps.note(now);
             }
             self.members.limping.push(id);
         }
@@ -342,5 +359,21 @@ impl Agent {
                 record.members.retain(|member| !must_leave(member));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_limps_are_forgotten() {
+        let mut limps = Limps::default();
+        let penalties = [0, 1, 1, 300, 86_400].map(|calm_secs| {
+            let now = limps.until + calm_secs * 1000;
+            limps.note(now);
+            limps.until.since(now) / 1000
+        });
+        assert_eq!(penalties, [5, 10, 20, 20, 5]);
     }
 }
