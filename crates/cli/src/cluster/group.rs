@@ -75,7 +75,7 @@ pub struct Member {
     pub tool: Tool,
     /// All nodes as it sees them.
     pub view: Vec<Node>,
-    /// Its INFO replication, and its zone.
+    /// Its INFO replication, its zone and its Redoubt version.
     pub info: Info,
     /// Its report on sync mode.
     pub sync: Option<SyncStatus>,
@@ -111,9 +111,16 @@ impl Member {
         let (host, port) = (self.node.host.clone(), self.node.port);
         self.node = Node { host, port, ..own.clone() };
         let mut info = parse_info(&self.ask(&["INFO", "replication"])?);
-        info.0.0.extend(self.info.0.0.remove_entry("availability_zone"));
+        for name in ["availability_zone", "redoubt_version"] {
+            info.0.0.extend(self.info.0.0.remove_entry(name));
+        }
         (self.sync, self.info) = (info.sync(), info);
         Ok(())
+    }
+
+    /// Whether it runs Redoubt.
+    pub fn is_redoubt(&self) -> bool {
+        self.info.has("redoubt_version")
     }
 
     /// Whether it has `group-settings yes`.

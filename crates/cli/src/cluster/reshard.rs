@@ -1,12 +1,14 @@
 //! `reshard` and `rebalance`: slots move between masters, while the cluster serves.
 
+mod atomic;
+
 use super::group::{Call, Group, Stop, stop};
 use super::nodes::show_slots;
 use super::options::address;
 use super::plan::{self, SLOTS, Transfer, Weighed};
 use super::say::{self, Progress};
 use super::transfer::{Existing, Interrupt, TOGETHER, move_slots};
-use super::{check, program, provision, sync};
+use super::{check, program, provision};
 
 /// Runs `reshard`.
 pub fn reshard(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Result<(), Stop> {
@@ -42,8 +44,9 @@ pub fn reshard(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Result<
     let interrupt = Interrupt::watch();
     let mut progress = Progress::new("slots", moves.len());
     let mut done = 0;
-    let step_size = step_size(group);
-    for part in moves.chunk_by(|a, b| a.1 == b.1).flat_map(|moves| moves.chunks(step_size)) {
+    let by_source = moves.chunk_by(|a, b| a.1 == b.1);
+    let parts = by_source.flat_map(|it| it.chunks(step_size(group, sources[it[0].1], target)));
+    for part in Vec::from_iter(parts) {
         if interrupt.has_come() {
             drop(progress);
             let ids = |list: &[usize]| -> Vec<String> {
@@ -93,30 +96,35 @@ fn interrupted((done, all): (usize, usize), again: &str) -> Stop {
 }
 
 /// How many slots move together.
-fn step_size(group: &Group) -> usize {
-    if sync::is_used(group) { sync::SLOTS_PER_MIGRATION } else { TOGETHER }
+fn step_size(group: &Group, from: usize, to: usize) -> usize {
+    if atomic::is_possible(group, from, to) { atomic::SLOTS_PER_MIGRATION } else { TOGETHER }
 }
 
 /// Moves a few slots; where that fails, says how they can be closed.
 fn step_by_step(
     call: &Call<'_>,
     group: &mut Group,
-    step: (&[u16], usize, usize),
+    (slots, from, to): (&[u16], usize, usize),
     shown: bool,
 ) -> Result<usize, Stop> {
-    provision::prepare(group, step.1, step.2)?;
-    if sync::is_used(group) {
-        return sync::move_slots(group, step, shown);
+    provision::prepare(group, from, to)?;
+    if atomic::is_possible(group, from, to)
+        && let Some(keys) = atomic::move_slots(group, (slots, from, to), shown)?
+    {
+        return Ok(keys);
     }
     let existing = if call.cluster.replace { Existing::Replace } else { Existing::Refuse };
-    move_slots(call, group, step, existing, shown).inspect_err(|_| {
-        eprintln!(
-            "Some of these slots are still migrating: {}. Run `{} cli --cluster fix {}` to finish.",
-            show_slots(step.0.iter().copied()),
-            program(),
-            group.address(0)
-        );
-    })
+    let move_together = |slots: &[u16]| {
+        move_slots(call, group, (slots, from, to), existing, shown).inspect_err(|_| {
+            eprintln!(
+                "Some of these slots are still migrating: {}. Run `{} cli --cluster fix {}` to finish.",
+                show_slots(slots.iter().copied()),
+                program(),
+                group.address(0)
+            );
+        })
+    };
+    slots.chunks(TOGETHER).map(move_together).sum()
 }
 
 fn show(group: &Group, index: usize) {
@@ -240,7 +248,7 @@ pub fn rebalance(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Resul
         }
         let moves = plan::take_slots(&[&group.members[from].node.slots], slots);
         let mut progress = Progress::new("slots", moves.len());
-        for part in moves.chunks(step_size(group)) {
+        for part in moves.chunks(step_size(group, from, to)) {
             if interrupt.has_come() {
                 drop(progress);
                 let again = format!("{} cli --cluster rebalance {}", program(), place(words));
