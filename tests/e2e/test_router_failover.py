@@ -143,7 +143,8 @@ def test_connections_that_cannot_be_restored_are_closed(world):
     listener.command("SUBSCRIBE", "__redis__:invalidate")
     pipeline(cached, "GET k", "SET k 1")
     assert listener.read()[2] == [b"k"]
-    assert pipeline(deleted, "ACL SETUSER local on >pw +get ~*", "AUTH local pw") == [b"OK", b"OK"]
+    deployment.master.cmd("ACL", "SETUSER", "local", "on", ">pw", "+get", "~*")
+    assert deleted.command("AUTH", "local", "pw") == b"OK"
     assert monitor.command("MONITOR") == b"OK"
     deployment.fail("switchover")
     monitor.read_all()

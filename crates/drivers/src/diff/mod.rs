@@ -180,9 +180,12 @@ pub fn run(options: &Options) -> Result<u64> {
         servers[0].name.push_str(" (a)");
         servers[1].name.push_str(" (b)");
     }
+    let routed_port = options.router.then_some(servers[1].port);
     let _router = options.router.then(|| router::interpose(&mut servers[1])).transpose()?;
+    let mut session = Session::new(programs, servers, cluster, exceptions)?;
+    session.routed_port = routed_port;
     let mut run = Run {
-        session: Session::new(programs, servers, cluster, exceptions)?,
+        session,
         grammar,
         random: Gen::new(seed, clock.as_secs() as i64),
         only: options.only.clone(),
@@ -288,7 +291,8 @@ impl Run {
     }
 
     fn is_left_out(&self, args: &[Vec<u8>], in_transaction: bool) -> bool {
-        self.session.cluster.is_some() && router::is_left_out(args, in_transaction)
+        (self.session.cluster.is_some() && router::is_left_out(args, in_transaction))
+            || (self.session.routed_port.is_some() && router::changes_users(args))
     }
 
     fn batch(&mut self) -> Result<()> {
@@ -477,7 +481,9 @@ impl Run {
                 .is_none_or(|word| name.to_lowercase().contains(&word.to_lowercase()))
         };
         let is_left_out = |name: &str| {
-            self.session.cluster.is_some() && router::SCENES_LEFT_OUT.iter().any(|it| it.0 == name)
+            (self.session.cluster.is_some()
+                && router::SCENES_LEFT_OUT.iter().any(|it| it.0 == name))
+                || (self.session.routed_port.is_some() && name == router::SCENE_OF_USERS)
         };
         let scenes: Vec<_> = procedures::SCENES
             .iter()

@@ -123,12 +123,24 @@ const LEFT_OUT_OF_TRANSACTIONS: &[(&str, &str)] = &[
     ("spublish", "its channel may be on another shard"),
 ];
 
+/// The scene that changes users.
+pub const SCENE_OF_USERS: &str = "a user's rights change";
+
+/// Whether every router refuses this command, because the server lacks `group-settings`.
+pub fn changes_users(args: &[Vec<u8>]) -> bool {
+    let is = |at: usize, word: &str| {
+        args.get(at).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    (is(0, "acl") && ["setuser", "deluser", "load"].iter().any(|name| is(1, name)))
+        || (is(0, "config") && is(1, "set") && (2..args.len()).any(|at| is(at, "requirepass")))
+}
+
 /// The scenes that are not played, with the reason.
 pub const SCENES_LEFT_OUT: &[(&str, &str)] = &[
     ("client unblocked", "CLIENT UNBLOCK administers one node"),
     ("DEBUG RELOAD", "it administers one node"),
     ("MONITOR", "it shows one node"),
-    ("a user's rights change", "ACL SETUSER administers one node"),
+    (SCENE_OF_USERS, "ACL SETUSER administers one node"),
     ("a node of a cluster", "it has servers of its own"),
     ("client-side caching and shard channels", "it uses REDIRECT, and OPTIN tracks every key"),
     ("pub/sub", "PUBLISH counts the subscribers of one node"),

@@ -88,6 +88,8 @@ pub struct Session {
     pub nodes: Option<Nodes>,
     /// What stands behind the second server, if that is a router on a cluster.
     pub cluster: Option<Cluster>,
+    /// The master's port, if the second server is a router over a Sentinel group.
+    pub routed_port: Option<u16>,
     /// The main connection to each.
     pub clients: [Client; 2],
     /// RESP version of the main connections.
@@ -135,6 +137,7 @@ impl Session {
             programs,
             nodes: None,
             cluster,
+            routed_port: None,
             clients,
             proto: 2,
             db: b"0".to_vec(),
@@ -318,9 +321,9 @@ impl Session {
         )
     }
 
-    /// A new connection to each server, or in place of a router on a cluster to each of its nodes.
+    /// A new connection to each server, or in place of a router to each of its nodes.
     fn connect_to_nodes(&self) -> Result<Vec<Client>> {
-        let own = [self.servers[1].port];
+        let own = [self.routed_port.unwrap_or(self.servers[1].port)];
         let tested = self.cluster.as_ref().map_or(&own[..], |cluster| &cluster.ports);
         let ports = [self.servers[0].port].into_iter().chain(tested.iter().copied());
         ports.map(|port| Client::connect(port, Duration::from_secs(20))).collect()
@@ -328,7 +331,7 @@ impl Session {
 
     /// Changes a setting of both servers.
     pub fn administer<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<()> {
-        if self.cluster.is_none() {
+        if self.cluster.is_none() && self.routed_port.is_none() {
             return self.check(args, Compare::Exact).map(drop);
         }
         self.connect_to_nodes()?.iter_mut().try_for_each(|client| client.expect_ok(args).map(drop))

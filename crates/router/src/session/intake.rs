@@ -15,6 +15,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const MOVING_IN: &str = "ERR Nothing was changed: the group is still moving in, and its other servers would keep the old users.";
 
+const USERS_IN_TRANSACTION: &str = "ERR This router cannot change users inside a transaction.";
+
 pub(super) const LOCAL_ONLY: &str = "ERR The router is running in protected mode and accepts this command only from the loopback interface.";
 
 const NOAUTH: &[u8] = b"-NOAUTH Authentication required.\r\n";
@@ -158,6 +160,7 @@ impl Session {
         let runs_alone = is_first
             || may_block
             || (kind.changes_state() && !is_pipelined)
+            || (kind == Kind::Admin && may_change_one_node(cx, command, &args))
             || (matches!(kind, Kind::Global | Kind::Admin) && cx.settings.shape.is_cluster());
         // Over a Sentinel group, EXEC travels with the commands that it ends.
         if runs_alone
@@ -240,6 +243,12 @@ impl Session {
             {
                 return Err(MOVING_IN.into());
             }
+            Kind::Admin if may_change_one_node(cx, command, &args) => {
+                let merge = Merge::IfShared(Part::new(None, args.iter()), command.spec.name);
+                let probe = Part::new(None, ["INFO", "replication"]);
+                self.enqueue(traits, Plan { parts: vec![probe], merge }, None);
+            }
+            _ if may_change_one_node(cx, command, &args) => return Err(USERS_IN_TRANSACTION.into()),
             Kind::Local => return self.run_locally(cx, call),
             // A sentinel would see a second master here, and its order to step down would reach the real one.
             Kind::Setting if cx.settings.refuses_sentinels && names_a_sentinel(&args) => {
@@ -345,6 +354,15 @@ fn may_come_first(cx: &Context, command: &Command, args: &Args<'_>) -> bool {
         && !command.may_block(args)
         && args.len() <= FIRST_ARGUMENTS_MAX
         && args.iter().all(|word| word.len() <= FIRST_ARGUMENT_BYTES_MAX)
+}
+
+/// Whether this changes users in a Sentinel group that may lack `group-settings`, so that the next failover would undo the change.
+/// A machine's group always has that directive.
+pub(super) fn may_change_one_node(cx: &Context, command: &Command, args: &Args<'_>) -> bool {
+    command.kind == Kind::Admin
+        && !cx.settings.shape.is_cluster()
+        && cx.settings.machine_ports.is_none()
+        && changes_users(args)
 }
 
 fn changes_users(args: &Args<'_>) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! If the node refuses that first command, the connection has not changed, and the session goes back to matching replies.
 
-use super::intake::LOCAL_ONLY;
+use super::intake::{LOCAL_ONLY, may_change_one_node};
 use super::lease::{self, Pool};
 use super::setup::Setup;
 use super::state::ReplyMode;
@@ -68,6 +68,12 @@ impl Session {
         }
         if self.is_guarded && command.is_protected(args) {
             self.disconnect(LOCAL_ONLY);
+        }
+        if may_change_one_node(cx, command, args) {
+            self.disconnect(
+                "it tried to change users on a connection whose replies the router cannot match",
+            );
+            return true;
         }
         if command.kind == Kind::Reset && source::is_open(cx, &self.links[0]) {
             self.disconnect("RESET would log it in to the source as the default user");
