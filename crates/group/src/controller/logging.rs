@@ -113,9 +113,7 @@ pub fn describe_change(before: Option<&Roster>, after: &Roster, own: Id) -> Opti
         None if after.group == own => format!("Founded group {group}. Its machines: {machines}"),
         None => format!("Joined group {group}. Its machines: {machines}"),
         Some(before) if before.has_guests && !after.has_guests => {
-            "Every server of the group is a machine now. If it is not in sync mode yet, run \
-             `redoubt group set replication-mode sync`."
-                .into()
+            "Every server of the group is a machine now, so the group runs in sync mode.".into()
         }
         Some(before) if list(before) != machines => format!("The group's machines: {machines}"),
         Some(_) => return None,

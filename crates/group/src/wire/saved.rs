@@ -29,6 +29,9 @@ pub struct Saved {
     pub roster: Option<Roster>,
     /// The group was last seen in sync mode.
     pub is_sync: bool,
+    /// The group has moved in from Sentinel, and has not been in sync mode since the move ended.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub owes_sync: bool,
     /// The last known master.
     pub master: Option<(String, u16)>,
     /// Its data node has held the group's data or record, so it may start in the role of a master.
