@@ -344,22 +344,16 @@ def test_config_rewrite_keeps_the_role(world, containers, with_file):
 
 
 @pytest.mark.full
-def test_a_last_master_is_waited_for_only_if_it_answers(world, containers):
-    """Without sentinels nobody could say who is the master now."""
-    def restarted_behind(name, port):
-        node = containers(name, REDIS_REPLICATION_MODE="master", REDOUBT_NODE_NAME=name).start()
-        assert node.cmd("REPLICAOF", "127.0.0.1", str(port)) == b"OK"
-        node.cmd("CONFIG", "REWRITE")
-        node.stop()
-        node.start()
-        assert node.cmd("ROLE")[0] == b"slave"
-        return node
-
-    patient = restarted_behind("patient", world.server(PRODUCT, "repl-diskless-sync-delay 3600").port)
-    node = restarted_behind("node", free_port())
-    wait_until(lambda: node.cmd("ROLE")[0] == b"master", "it goes back to its configured role")
-    assert patient.cmd("ROLE")[0] == b"slave", "it has waited longer, for its sync"
-    assert node.cmd("SET", "key", "value") == b"OK"
+def test_a_silent_last_master_does_not_make_a_replica_the_master(world, containers):
+    """That master may have newer data, so only an operator or a sentinel decides."""
+    node = containers("node", REDIS_REPLICATION_MODE="master", REDOUBT_NODE_NAME="node").start()
+    assert node.cmd("REPLICAOF", "127.0.0.1", str(free_port())) == b"OK"
+    node.cmd("CONFIG", "REWRITE")
+    node.stop()
+    node.start()
+    wait_until(lambda: "This node stays a replica" in node.log(), "it names the remedy")
+    assert node.cmd("ROLE")[0] == b"slave"
+    assert node.cmd("REPLICAOF", "NO", "ONE") == node.cmd("SET", "key", "value") == b"OK"
 
 
 # --- one volume for all

@@ -54,6 +54,21 @@ def test_an_isolated_machine_closes_its_client_port_until_it_has_contact(world, 
     wait_until(lambda: alone.cmd("SET", "k", "v") == "OK", "it serves again", SETTLE)
 
 
+def test_an_isolated_replica_closes_the_connections_to_its_data_port(world):
+    machines = found(world)
+    master = master_of(machines)
+    alone = next(it for it in machines if it is not master)
+    others, reader = [it for it in machines if it is not alone], alone.connect(alone.data_port)
+    assert reader.command("AUTH", PASSWORD) == b"OK" and reader.command("GET", "session") is None
+    for other in others:
+        other.pause()
+    assert reader.read_all() == b""
+    assert "LOADING" in str(alone.connect(alone.data_port).command("AUTH", PASSWORD))
+    for other in others:
+        other.resume()
+    wait_until(lambda: alone.at(alone.data_port, "EXISTS", "session") == 0, "it serves again", SETTLE)
+
+
 @pytest.mark.full
 @pytest.mark.root
 def test_a_machine_that_has_lost_only_the_master_sends_its_clients_away(world):

@@ -71,6 +71,7 @@ locked! {
         fn set_extra_capa(capa: Option<&'static str>);
         fn expect_master(expected: ExpectedMaster);
         fn take_master_settings() -> Option<Vec<u8>>;
+        fn note_restored();
         fn note_nonsense();
         fn note_wrong_data(now: MonoMs, incarnation: u64);
         fn restore_fault(reason: &str);
@@ -80,6 +81,7 @@ locked! {
         fn incarnation() -> u64;
         fn wants_read() -> bool;
         fn keeps_data() -> bool;
+        fn would_lose_writes() -> bool;
         fn has_disk_failed() -> bool;
         fn has_wrong_data() -> bool;
     }
@@ -122,15 +124,6 @@ impl Link {
     pub fn is_syncing(&self, attempt: LinkId) -> bool {
         let link = self.lock();
         link.link() == attempt && link.link_state() == LinkState::Sync
-    }
-
-    /// See [`ReplicaLink::note_restored`] and [`ReplicaLink::keep_data`].
-    pub fn note_restored(&self, keeps_data: bool) {
-        let mut link = self.lock();
-        link.note_restored();
-        if keeps_data {
-            link.keep_data();
-        }
     }
 
     /// Gives up this node's data for the master's. False if the attempt has ended.

@@ -43,6 +43,7 @@ pub struct Role {
     writes: AtomicUsize,
     era: AtomicU64,
     awake_at: AtomicU64,
+    is_cut_off: AtomicBool,
 }
 
 impl Role {
@@ -55,6 +56,7 @@ impl Role {
             writes: AtomicUsize::new(0),
             era: AtomicU64::new(0),
             awake_at: AtomicU64::new(0),
+            is_cut_off: AtomicBool::new(false),
         }
     }
 
@@ -101,6 +103,17 @@ impl Role {
     /// A replica has stopped this master.
     pub fn is_replaced(&self) -> bool {
         self.writes() == Writes::Refuse(Refusal::Replaced)
+    }
+
+    /// This node is a replica, and its machine knows that it is isolated.
+    pub fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Acquire)
+    }
+
+    /// Takes the machine's judgement. True if [`Role::is_cut_off`] has just begun to hold.
+    pub fn set_cut_off(&self, is_isolated: bool) -> bool {
+        let is_cut_off = is_isolated && self.is_replica();
+        !self.is_cut_off.swap(is_cut_off, AcqRel) && is_cut_off
     }
 
     /// See [`RoleMachine::pause`].
@@ -215,14 +228,7 @@ impl Ha<'_> {
             match output {
                 Output::Promote(why) => self.promote(now, why, cause.who),
                 Output::Follow(master, why) => follows = self.follow(now, master, why, &mut cause),
-                Output::AcceptConfiguredMaster => {
-                    if self.repl.link.lock().obey(now) {
-                        self.plane.log(
-                            2,
-                            "No sentinel has picked a master: following the configured master.",
-                        );
-                    }
-                }
+                Output::KeepData => self.keep_data(),
                 Output::Persist => must_persist = true,
                 Output::AnnounceAddress => {
                     self.plane.note(Change::Address);

@@ -71,6 +71,7 @@ impl Ha<'_> {
             replica_read_only: config.replica_read_only,
             replica_announced: config.replica_announced,
             came_back_empty: self.role.ask(role::RoleMachine::came_back_empty),
+            nodes_ahead: self.role.ask(|role| role.claimants().map(ToString::to_string).collect()),
             min_replicas: wanted.then_some(u64::from(config.min_replicas_max_lag)),
         };
         let (link, master) = (self.repl.link.lock(), self.repl.master.lock());

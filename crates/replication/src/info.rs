@@ -9,7 +9,7 @@ use crate::master::MasterSide;
 use crate::replica::{LinkState, ReplicaLink};
 
 /// Directives that INFO repeats.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct InfoSettings {
     /// `replica-priority`
     pub replica_priority: u64,
@@ -19,6 +19,8 @@ pub struct InfoSettings {
     pub replica_announced: bool,
     /// This master came back empty while its replicas hold data.
     pub came_back_empty: bool,
+    /// The addresses of the nodes that have better data than this master.
+    pub nodes_ahead: Vec<String>,
     /// `min-replicas-to-write` and `min-replicas-max-lag` in seconds, if both are set.
     pub min_replicas: Option<u64>,
 }
@@ -40,6 +42,9 @@ pub fn section(
             out.add("role", "master");
             if settings.came_back_empty {
                 out.add("master_came_back_empty", true);
+            }
+            if !settings.nodes_ahead.is_empty() {
+                out.add("master_nodes_ahead", settings.nodes_ahead.join(","));
             }
         }
         Some(_) => replica_lines(now, settings, link, view, &mut out),

@@ -78,6 +78,11 @@ impl ReplIds {
         self.replid.matches(id) && offset <= own || self.replid2.matches(id) && in_second()
     }
 
+    /// The previous history, and how many of its bytes the present one continues.
+    pub fn fork(&self) -> Option<(ReplId, u64)> {
+        u64::try_from(self.second_repl_offset - 1).ok().map(|end| (self.replid2, end))
+    }
+
     /// Starts a new history that continues the present one, which held `offset` bytes.
     /// Source: redis 7.0 `replication.c:shiftReplicationId`.
     pub(crate) fn shift(&mut self, new: ReplId, offset: u64) {

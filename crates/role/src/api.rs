@@ -43,7 +43,7 @@ pub enum Refusal {
     Replica,
     /// This master restarted empty while its replicas hold data.
     CameBackEmpty,
-    /// A replica holds newer data.
+    /// Another node holds newer data.
     Outdated,
     /// A replica has stopped this master in order to take over.
     Replaced,
@@ -139,6 +139,8 @@ pub enum Input {
     },
     /// `REPLICAOF NO ONE`.
     ReplicaOfNoOne,
+    /// The same from a sentinel.
+    Chosen,
     /// In sync mode, whether the group's record lets this node serve; `None` in asynchronous mode.
     Appointed(Option<bool>),
     /// The cluster or the sync record has made this node a master.
@@ -161,6 +163,15 @@ pub enum Input {
         /// Its address, for the log.
         address: String,
     },
+    /// Another node says that it has better data than this master.
+    Claimed {
+        /// What it says.
+        claim: crate::Claim,
+        /// How its data compares with this node's.
+        facts: crate::ClaimFacts,
+    },
+    /// A master has accepted this node's [`Claim`](crate::Claim), which must now be renewed.
+    ClaimAccepted,
     /// A replica asks to synchronize. An error tells it to keep its data and ask again.
     SyncRequested {
         /// It has no history to offer.
@@ -236,8 +247,8 @@ pub enum Output {
     Promote(Promotion),
     /// Follow this master.
     Follow(Endpoint, Demotion),
-    /// Stop protecting data that the configured master lacks.
-    AcceptConfiguredMaster,
+    /// Accept no full sync from a master that lacks this replica's data, until a sentinel or an operator orders it.
+    KeepData,
     /// Store the record before replying. Other changes to it may be stored in the background.
     Persist,
     /// Tell the nodes in [`Identity::peers`] where this node is.
@@ -287,7 +298,7 @@ transitions! {
     StartedAsRecorded,
     /// Started in the configured role because its address has changed.
     StartedAtNewAddress,
-    /// Gave up a recorded master that never answered.
+    /// Gave up a recorded master that never answered, for the configured one.
     FellBackToConfigured,
     /// A replica became a master on an order.
     Promoted,

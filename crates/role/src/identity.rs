@@ -4,6 +4,7 @@
 //! node 3f1c…
 //! group 9a07…
 //! master 10.0.0.1:6379 77b2…
+//! promotions 2
 //! peers 10.0.0.1:6379 10.0.0.3:6379
 //! ```
 //! Sentinels give the master a group id, and replicas get it with the data.
@@ -19,6 +20,9 @@ pub struct Identity {
     pub group: Option<String>,
     /// The address and node id of the master that it last synchronized with.
     pub master: Option<(Endpoint, String)>,
+    /// How many failovers and switchovers its data has been through. Replicas get the number with the data. It orders the
+    /// group's masters even when the sentinels have lost their epochs.
+    pub promotions: u64,
     /// Where the group's other nodes were last.
     pub peers: Vec<Endpoint>,
 }
@@ -33,6 +37,7 @@ impl Identity {
             node: id(field("node ")?)?,
             group: field("group ").and_then(id),
             master: master.and_then(|(at, node)| Endpoint::parse(at).zip(id(node))),
+            promotions: field("promotions ").and_then(|it| it.parse().ok()).unwrap_or(0),
             peers: field("peers ").unwrap_or("").split(' ').filter_map(Endpoint::parse).collect(),
         })
     }
@@ -44,6 +49,7 @@ impl Identity {
         text += &format!("node {}\n", self.node);
         text.extend(self.group.iter().map(|group| format!("group {group}\n")));
         text.extend(self.master.iter().map(|(at, node)| format!("master {at} {node}\n")));
+        text.extend((self.promotions > 0).then(|| format!("promotions {}\n", self.promotions)));
         self.peers.iter().fold(text + "peers", |text, peer| format!("{text} {peer}")) + "\n"
     }
 }
@@ -59,6 +65,10 @@ pub struct Introduction {
     pub is_replacement: bool,
     /// The replication id and offset of its files, if it has just restarted and has taken no write since.
     pub restored: Option<(String, u64)>,
+    /// Its previous replication id, and the offset up to which it has that history.
+    pub fork: Option<(String, u64)>,
+    /// See [`Identity::promotions`].
+    pub promotions: u64,
     /// Its tenure, if a sync record names it as master.
     pub appointment: Option<Appointment>,
 }
@@ -96,14 +106,22 @@ impl Introduction {
         let replid = words.next().filter(|word| is_id(word)).map(str::to_owned);
         let restored = replid.zip(words.next().and_then(|word| word.parse().ok()));
         let appointment = text.split(' ').find_map(Appointment::parse);
-        Some(Introduction { node, group, is_replacement, restored, appointment })
+        let field = |name| text.split(' ').find_map(|word| word.strip_prefix(name));
+        let fork = field("fork=").and_then(|fork| {
+            let (replid, offset) = fork.split_once('.')?;
+            Some((replid.to_owned(), offset.parse().ok()?))
+        });
+        let promotions = field("promotions=").and_then(|it| it.parse().ok()).unwrap_or(0);
+        Some(Introduction { node, group, is_replacement, restored, fork, promotions, appointment })
     }
 
-    /// `node group|- 0|1 [replid offset] [sync=group.generation.epoch.owner[.loss_epoch]]`
+    /// `node group|- 0|1 [replid offset] [fork=replid.offset] [promotions=n] [sync=group.generation.epoch.owner[.loss_epoch]]`
     pub fn text(&self) -> String {
         let group = self.group.as_deref().unwrap_or("-");
         let mut text = format!("{} {group} {}", self.node, u8::from(self.is_replacement));
         text.extend(self.restored.iter().map(|(replid, offset)| format!(" {replid} {offset}")));
+        text.extend(self.fork.iter().map(|(replid, offset)| format!(" fork={replid}.{offset}")));
+        text.extend((self.promotions > 0).then(|| format!(" promotions={}", self.promotions)));
         if let Some(Appointment { group, ballot: [generation, epoch, owner], loss_epoch }) =
             self.appointment
         {

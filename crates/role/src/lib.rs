@@ -11,6 +11,7 @@
 //! [`ShutdownPlan`] divides the time of a shutdown, and [`Handover`] finds a successor for a master during it.
 
 mod api;
+mod claim;
 mod handover;
 mod history;
 mod identity;
@@ -26,6 +27,7 @@ pub use api::{
     Boot, Demotion, Endpoint, GuardMode, Hold, Input, Output, Promotion, Refusal, Remember,
     TimeoutFacts, Transition, Writes,
 };
+pub use claim::{Claim, ClaimFacts, Relation};
 pub use handover::{Handover, HandoverFacts, HandoverStep, Via};
 pub use history::{HistoryFacts, Restore};
 pub use identity::{Appointment, ExpectedMaster, Identity, Introduction};

@@ -8,7 +8,7 @@
 //!    |  +------------------------------------------------------+  |  | led by a sentinel
 //!    |  |                     SwitchoverAborted                   |  v
 //!    |  | ReplicaOfNoOne, Elected, TakeOver,                      | Forwarding
-//!    |  | or the recorded master never answers     TargetAccepted |  |
+//!    |  | or Chosen                                TargetAccepted |  |
 //!    |  |                                                         |  | clients have left
 //!    |  +------- Replica  <---------------------------------------+--+
 //!    +---------->
@@ -32,6 +32,7 @@
 //!    machines time the switchover, and in sync mode, where admission turns it into a refusal. A refusal
 //!    may last until somebody decides.
 
+mod claims;
 mod evidence;
 mod group;
 mod restart;
@@ -143,14 +144,15 @@ impl RoleMachine {
                 }
             }
             Input::ReplicaOfNoOne => {
-                self.check_replicaof()?;
-                if self.tenure_mut().is_some_and(Tenure::confirm) {
-                    self.count(Transition::Confirmed);
-                }
+                self.confirm()?;
                 self.become_master(Promotion::Ordered);
             }
-            Input::Elected => self.become_master(Promotion::Ordered),
-            Input::TakeOver => self.become_master(Promotion::TakeOver),
+            Input::Chosen => {
+                self.confirm()?;
+                self.succeed(Promotion::Ordered);
+            }
+            Input::Elected => self.succeed(Promotion::Ordered),
+            Input::TakeOver => self.succeed(Promotion::TakeOver),
             Input::ReplicaOf(master) => {
                 self.check_replicaof()?;
                 self.become_replica(master, Demotion::Ordered);
@@ -166,6 +168,8 @@ impl RoleMachine {
                 self.reported_empty(now, by_replica, continues_history);
             }
             Input::NewerReplica { client, address } => self.outdated(now, client, &address),
+            Input::Claimed { claim, facts } => self.claimed(now, claim, facts)?,
+            Input::ClaimAccepted => self.renew_claim(now),
             Input::SyncRequested { is_blank, would_lose_data } => {
                 self.sync_requested(now, is_blank, would_lose_data)?;
             }
@@ -199,8 +203,12 @@ impl RoleMachine {
             State::Forwarding { farewell, .. } => Some(farewell.poll_at),
             _ => self.tenure().and_then(Tenure::deadline),
         };
-        let others =
-            [self.cluster_pause, self.recovery.deadline(), self.unwatched_at(), self.ties.call_at];
+        let others = [
+            self.cluster_pause,
+            self.recovery.deadline(),
+            self.unwatched_at(),
+            self.ties.deadline(),
+        ];
         others.into_iter().flatten().chain(of_state).min()
     }
 
@@ -298,6 +306,26 @@ impl RoleMachine {
             (!holds_for_ever, "a master's hold has a deadline"),
         ];
         rules.into_iter().try_for_each(|(holds, rule)| holds.then_some(()).ok_or(rule))
+    }
+
+    /// `REPLICAOF NO ONE` ends a master's doubts. The nodes that it overrules must not outrank it after its next restart.
+    fn confirm(&mut self) -> Result<(), &'static str> {
+        self.check_replicaof()?;
+        let overruled = self.tenure().into_iter().flat_map(|tenure| &tenure.claimants);
+        self.boot.identity.promotions =
+            overruled.map(|it| it.promotions).fold(self.boot.identity.promotions, u64::max);
+        if self.tenure_mut().is_some_and(Tenure::confirm) {
+            self.count(Transition::Confirmed);
+        }
+        Ok(())
+    }
+
+    /// Becomes the master of the whole group, unlike a replica that an operator detaches.
+    fn succeed(&mut self, why: Promotion) {
+        if self.master().is_some() && !self.boot.in_cluster {
+            self.boot.identity.promotions = self.boot.identity.promotions.saturating_add(1);
+        }
+        self.become_master(why);
     }
 
     fn become_master(&mut self, why: Promotion) {

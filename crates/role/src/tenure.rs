@@ -1,6 +1,6 @@
 //! What a master knows about its claim to the role. Demotion discards all of it.
 
-use crate::{GuardMode, Refusal};
+use crate::{Endpoint, GuardMode, Refusal};
 use stdx::MonoMs;
 
 /// How long an unconfirmed master holds writes: time for the sentinels to demote it.
@@ -53,6 +53,14 @@ pub(crate) struct NewerReplica {
     pub check_at: MonoMs,
 }
 
+/// A node whose [`Claim`](crate::Claim) this master has accepted.
+#[derive(Clone, Debug)]
+pub(crate) struct Claimant {
+    pub at: Endpoint,
+    pub promotions: u64,
+    pub until: MonoMs,
+}
+
 /// A replica has stopped this master.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Replaced {
@@ -62,7 +70,7 @@ pub(crate) struct Replaced {
     pub refuses: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Tenure {
     pub replaced: Option<Replaced>,
     pub isolated_until: Option<MonoMs>,
@@ -72,6 +80,9 @@ pub(crate) struct Tenure {
     pub has_deferred_sync: bool,
     pub unconfirmed: Option<Unconfirmed>,
     pub newer_replica: Option<NewerReplica>,
+    pub claimants: Vec<Claimant>,
+    /// `REPLICAOF NO ONE` has chosen this master, whatever other nodes hold.
+    pub is_confirmed: bool,
 }
 
 impl Tenure {
@@ -84,7 +95,8 @@ impl Tenure {
             return Some(Refusal::CameBackEmpty);
         }
         let replaced = self.replaced.filter(|replaced| replaced.refuses).map(|_| Refusal::Replaced);
-        replaced.or(self.newer_replica.map(|_| Refusal::Outdated))
+        let is_outdated = self.newer_replica.is_some() || !self.claimants.is_empty();
+        replaced.or(is_outdated.then_some(Refusal::Outdated))
     }
 
     pub fn is_unconfirmed(&self) -> bool {
@@ -98,7 +110,7 @@ impl Tenure {
             self.replaced.and_then(|replaced| replaced.lapses_at),
             self.isolated_until,
         ];
-        deadlines.into_iter().flatten().min()
+        deadlines.into_iter().flatten().chain(self.claimants.iter().map(|it| it.until)).min()
     }
 
     pub fn hold(&mut self, now: MonoMs) {
@@ -123,6 +135,8 @@ impl Tenure {
             self.origin = Origin::Promoted;
         }
         let was_stopped = self.replaced.take().is_some() | self.isolated_until.take().is_some();
-        self.newer_replica.take().is_some() || was_empty || was_stopped
+        let was_claimed = !std::mem::take(&mut self.claimants).is_empty();
+        self.is_confirmed = true;
+        self.newer_replica.take().is_some() || was_empty || was_stopped || was_claimed
     }
 }

@@ -47,6 +47,13 @@ struct Rig {
     now: MonoMs,
 }
 
+/// A configured replica of `b` that was told to follow another master.
+fn repointed() -> Boot {
+    let mut boot = Boot { configured: Some(at("b")), ..demoted() };
+    boot.record.assignment.as_mut().unwrap().configured = Some(at("b"));
+    boot
+}
+
 impl Rig {
     fn start(boot: Boot) -> Rig {
         let mut rig = Rig { role: RoleMachine::new(MonoMs(1), GuardMode::Auto), now: MonoMs(1) };
@@ -114,11 +121,18 @@ fn the_recorded_role_needs_the_same_configuration_and_address() {
 }
 
 #[test]
-fn a_silent_recorded_master_is_given_up_only_without_sentinels() {
-    let mut rig = Rig::start(demoted());
+fn no_timer_promotes_a_replica_or_gives_up_its_data() {
+    let mut rig = Rig::start(Boot { has_same_address: false, ..repointed() });
+    assert_eq!(rig.wait(4_000_000), []);
+    assert!(rig.role.awaits_decision());
+
+    let mut rig = Rig::start(repointed());
     assert_eq!(rig.wait(14_999), []);
-    assert!(rig.wait(1).contains(&Output::Promote(Promotion::Ordered)));
+    assert!(rig.wait(1).ends_with(&[Output::Follow(at("b"), Demotion::Ordered), Output::KeepData]));
+
+    let mut rig = Rig::start(demoted());
     rig.wait(3_600_000);
+    assert_eq!(rig.role.writes(), REPLICA);
     assert!(!rig.role.record().watched);
 
     let mut rig = Rig::start(demoted());
@@ -263,6 +277,8 @@ fn a_replica_takes_data_only_from_its_group_unless_it_is_told_to() {
     let master = |node: &str, group: Option<&str>, is_replacement| Introduction {
         appointment: None,
         restored: None,
+        fork: Some((node.repeat(40), 7)),
+        promotions: 2,
         node: node.repeat(40),
         group: group.map(|id| id.repeat(40)),
         is_replacement,
@@ -283,6 +299,90 @@ fn a_replica_takes_data_only_from_its_group_unless_it_is_told_to() {
     }
 }
 
+fn claim(promotions: u64, relation: Relation, offset: u64) -> Input {
+    let claim = Claim {
+        group: "a".repeat(40),
+        at: at("c"),
+        promotions,
+        replid: "b".repeat(40),
+        offset,
+        relation,
+    };
+    let words = claim.words();
+    assert_eq!(Claim::parse(&words.each_ref().map(String::as_str), "").as_ref(), Some(&claim));
+    let facts =
+        ClaimFacts { start_offset: Some(500), started_in_history: true, ..ClaimFacts::default() };
+    Input::Claimed { claim, facts }
+}
+
+/// A master of the claims' group, which has restarted from files that end at offset 500.
+fn restarted_master() -> Rig {
+    let identity = Identity { group: Some("a".repeat(40)), promotions: 1, ..Identity::default() };
+    let mut rig = Rig { role: RoleMachine::new(MonoMs(1), GuardMode::Auto), now: MonoMs(1) };
+    rig.feed(Input::Start(Boot { identity, ..Boot::default() }));
+    rig.feed(Input::Loaded { has_keys: true });
+    rig
+}
+
+#[test]
+fn a_restarted_master_yields_only_to_better_data_of_its_group() {
+    for (input, is_watched, yields) in [
+        (claim(2, Relation::Peer, 900), false, true),
+        (claim(2, Relation::Peer, 400), true, false),
+        // A replica that an operator has detached, and a master that was deposed long ago.
+        (claim(1, Relation::Configured, 900), true, false),
+        (claim(0, Relation::Follows, 900), true, false),
+        (claim(1, Relation::Follows, 900), true, true),
+        (claim(1, Relation::Follows, 900), false, false),
+    ] {
+        let mut rig = restarted_master();
+        if is_watched {
+            rig.feed(watch());
+        }
+        assert_eq!(rig.role.handle_input(rig.now, input.clone()).is_ok(), yields, "{input:?}");
+        assert_eq!(rig.role.writes() == Writes::Refuse(Refusal::Outdated), yields, "{input:?}");
+    }
+    for (relation, yields) in [(Relation::Configured, true), (Relation::Peer, false)] {
+        let mut blank = Rig::start(Boot::default());
+        assert_eq!(blank.role.handle_input(blank.now, claim(1, relation, 900)).is_ok(), yields);
+    }
+}
+
+#[test]
+fn a_claim_ends_when_it_is_withdrawn_overruled_or_not_renewed() {
+    let ends: [fn(&mut Rig); 3] = [
+        |rig| _ = rig.role.handle_input(rig.now, claim(2, Relation::Peer, 0)),
+        |rig| _ = rig.wait(10_000),
+        |rig| {
+            rig.feed(Input::ReplicaOfNoOne);
+            assert!(rig.role.handle_input(rig.now, claim(3, Relation::Peer, 900)).is_err());
+        },
+    ];
+    for end in ends {
+        let mut rig = restarted_master();
+        for _ in 0..100 {
+            rig.feed(claim(2, Relation::Peer, 900));
+            rig.wait(1000);
+            assert_eq!(Vec::from_iter(rig.role.claimants()), [&at("c")]);
+        }
+        end(&mut rig);
+        assert_eq!(rig.role.writes(), Writes::Serve);
+    }
+}
+
+#[test]
+fn only_a_promotion_by_the_group_is_counted() {
+    for (input, promotions) in
+        [(Input::Chosen, 1), (Input::TakeOver, 1), (Input::ReplicaOfNoOne, 0)]
+    {
+        let mut rig = Rig::start(demoted());
+        rig.feed(input);
+        rig.feed(Input::Chosen);
+        let identity = Identity { node: "a".repeat(40), ..rig.role.identity().clone() };
+        assert_eq!(Identity::parse(&identity.text()).unwrap().promotions, promotions);
+    }
+}
+
 fn random_input(prng: &mut Prng) -> Input {
     let (a, b) = (prng.below(2) == 0, prng.below(2) == 0);
     let master = at(if a { "a" } else { "b" });
@@ -291,7 +391,10 @@ fn random_input(prng: &mut Prng) -> Input {
         Input::Stalled(3000),
         told(Message::Replaced),
         Input::ReplicaOfNoOne,
+        Input::Chosen,
         Input::Elected,
+        claim(u64::from(a), Relation::Follows, 900),
+        Input::ClaimAccepted,
         watch(),
         told(Message::Stop(String::new())),
         told(Message::Confirm(String::new())),
@@ -318,8 +421,13 @@ fn the_invariants_hold_under_random_inputs() {
     let mut unreached = Transition::ALL.to_vec();
     for seed in 0..300 {
         let mut prng = Prng::new(seed);
-        let boots = [Boot::default(), demoted(), Boot { has_same_address: false, ..demoted() }];
-        let mut rig = Rig::start(boots[seed as usize % 3].clone());
+        let boots = [
+            Boot::default(),
+            demoted(),
+            repointed(),
+            Boot { has_same_address: false, ..demoted() },
+        ];
+        let mut rig = Rig::start(boots[seed as usize % 4].clone());
         // What a driver would believe, from the outputs alone.
         let (mut master, mut is_switching, mut open_notices) =
             (rig.role.master().cloned(), false, 0);

@@ -317,7 +317,7 @@ pub(crate) fn announce(c: &mut Core, m: &mut Master, which: &Which) {
         Which::Replica(_) => {
             m.group.id.clone().filter(|_| is_linked(node) && m.group.includes(&node.facts))
         }
-        Which::Master if node.fresh_run || node.is_loading => None,
+        Which::Master if node.fresh_run || node.poor_since.is_some() || node.is_loading => None,
         // Each sentinel proposes an id, and the master keeps the first. A master alone may be the
         // empty replacement in a group that has one.
         Which::Master => m.group.id.clone().or_else(|| {

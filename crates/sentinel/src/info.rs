@@ -185,6 +185,9 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
     if *which == Which::Master && (rebooted || restarted_unseen) {
         poverty::note_restart(m);
     }
+    if *which == Which::Master {
+        poverty::note_nodes_ahead(c, m, &String::from_utf8_lossy(text));
+    }
     // An old master that has come back may have replicas of its own that nobody else knows.
     let was_master = which.node(m).is_some_and(|n| n.may_be_old_master);
     if facts.role == Some(Role::Master) && (*which == Which::Master || was_master) {

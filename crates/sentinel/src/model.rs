@@ -106,6 +106,8 @@ pub(crate) struct Node {
     pub reboot_since: Option<MonoMs>,
     /// It has data that the master which it follows lacks, and waits for somebody who decides whose count.
     pub held_back: bool,
+    /// The master says that this node has better data than it has.
+    pub is_ahead: bool,
     /// Since when another node than the one that was known as the master has its address.
     pub displaced_at: Option<MonoMs>,
     /// Keys that its last INFO told, unless it was loading then.
@@ -183,6 +185,7 @@ impl Node {
             announced: true,
             reboot_since: None,
             held_back: false,
+            is_ahead: false,
             displaced_at: None,
             keys: 0,
             keys_offset: 0,

@@ -4,7 +4,7 @@
 use crate::api::LogLevel;
 use crate::core::Core;
 use crate::facts::Facts;
-use crate::info::{Which, node_event};
+use crate::info::{Which, add_replica, node_event};
 use crate::link::Pending;
 use crate::model::{LastRun, Master, Node, Role};
 
@@ -33,6 +33,18 @@ pub(crate) fn note_restart(m: &mut Master) {
     }
 }
 
+/// Learns of the nodes whose [claims](role::Claim) the master lists in its INFO. A sentinel without state knows of them in no other way.
+pub(crate) fn note_nodes_ahead(c: &mut Core, m: &mut Master, info: &str) {
+    let listed = info.lines().find_map(|line| line.strip_prefix("master_nodes_ahead:"));
+    let ahead = Vec::from_iter(listed.unwrap_or("").split(',').filter_map(role::Endpoint::parse));
+    for at in &ahead {
+        add_replica(c, m, &at.host, at.port);
+    }
+    for node in m.replicas.values_mut() {
+        node.is_ahead = ahead.iter().any(|at| node.addr.is(&at.host, at.port));
+    }
+}
+
 /// Whether a replica has data that a master has lost, which was restarted and says this of itself.
 fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
     // The offset of one that refuses writes grows by hellos alone.
@@ -58,7 +70,7 @@ pub(crate) fn is_richer(replica: &Node, master: &Node) -> bool {
         .first()
         .is_some_and(|id| master.last_run.history.as_ref() == Some(id));
     let is_linked = replica.keys_are_new && replica.master_link_up && !is_of_last_run;
-    !follows && !is_linked && has_more(replica, master, facts)
+    replica.is_ahead || (!follows && !is_linked && has_more(replica, master, facts))
 }
 
 /// Whether the place from which the master has started lies before the replica's. Two nodes tell two histories each, so
@@ -97,7 +109,8 @@ pub(crate) fn judge(c: &mut Core, m: &mut Master, facts: &Facts) {
     let richer = |node: &&Node| m.node.fresh_run && has_more(node, &m.node, facts);
     let lost = m.replicas.values().filter(richer).map(|node| node.keys_offset).max();
     // One that refuses writes does so until it is replaced, also where its replicas have obeyed it meanwhile.
-    let poor = master && (lost.is_some() || facts.came_back_empty);
+    let is_outdated = m.replicas.values().any(|node| node.is_ahead);
+    let poor = master && (lost.is_some() || facts.came_back_empty || is_outdated);
     if !poor && (facts.keys.is_none() || facts.master_offset.is_none()) {
         return;
     }

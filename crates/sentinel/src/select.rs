@@ -95,7 +95,7 @@ fn standing(m: &Master, node: &Node) -> Standing {
         let is_blank = node.keys == 0 && node.facts.never_linked;
         return match is_blank {
             true => Standing::Blank,
-            false if node.held_back && fell_as_stranger(m) => Standing::HeldBack,
+            false if node.is_ahead || (node.held_back && fell_as_stranger(m)) => Standing::HeldBack,
             false if was_left_behind(m, node) => Standing::Parted,
             false => Standing::Replica,
         };
@@ -104,6 +104,7 @@ fn standing(m: &Master, node: &Node) -> Standing {
     match node.may_be_old_master {
         true if is_last => Standing::Replica,
         false if !was_detached(m, node) => Standing::Promoted,
+        _ if node.is_ahead => Standing::HeldBack,
         _ => Standing::Parted,
     }
 }

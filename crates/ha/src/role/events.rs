@@ -92,6 +92,25 @@ impl Ha<'_> {
         has_them
     }
 
+    /// See [`ReplicaLink::keep_data`](replication::ReplicaLink::keep_data). A cache would rather serve than wait for a decision.
+    pub fn keep_data(&self) {
+        if !self.plane.config().is_cache() {
+            self.repl.link.lock().keep_data();
+        }
+    }
+
+    /// `REPLCONF ahead`: another node says that it has better data than this master. An error refuses the claim.
+    pub fn take_claim(&self, claim: role::Claim, has_written: bool) -> Result<(), &'static str> {
+        let (ids, replid) = (self.log.ids(), claim.replid.as_bytes());
+        let facts = role::ClaimFacts {
+            is_included: ids.include(self.log.offset(), replid, claim.offset),
+            start_offset: ids.fork().map(|(_, offset)| offset),
+            started_in_history: ids.replid2.matches(replid),
+            has_written,
+        };
+        self.change_role(Input::Claimed { claim, facts }, Cause::new("", None)).map(drop)
+    }
+
     /// Asks the role machine whether a PSYNC may go ahead.
     pub fn admit_sync(
         &self,

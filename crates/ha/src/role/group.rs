@@ -7,10 +7,7 @@ impl Ha<'_> {
     /// What a replica is told in its handshake.
     pub fn introduction(&self, has_written: bool) -> Introduction {
         let now = self.now();
-        let ids = self.log.ids();
-        let fork = u64::try_from(ids.second_repl_offset - 1)
-            .ok()
-            .map(|end| (ids.replid2.to_string(), end));
+        let fork = self.log.ids().fork().map(|(replid, end)| (replid.to_string(), end));
         let mut introduction = self.role.ask(|role| role.introduction(now, has_written, fork));
         introduction.appointment = self.appointment().filter(|_| !self.is_replica());
         if self.plane.is_cluster() {

@@ -65,10 +65,8 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         if is_sentinel && cx.node.repl().link().fault().is_some() {
             return Err(FAULTED);
         }
-        cx.node
-            .ha()
-            .change_role(Input::ReplicaOfNoOne, Cause::new(&who, None))
-            .map_err(CommandError::new)?;
+        let input = if is_sentinel { Input::Chosen } else { Input::ReplicaOfNoOne };
+        cx.node.ha().change_role(input, Cause::new(&who, None)).map_err(CommandError::new)?;
         cx.reply.ok();
         return Ok(After::Done);
     }
@@ -153,6 +151,9 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         {
             return crate::group_settings::greet(cx, &image);
         }
+        if args.len() == 9 && args.is(1, "ahead") {
+            return ahead(cx, args);
+        }
         if args.len() == 6 && args.is(1, "moved") {
             return moved(cx, args);
         }
@@ -206,6 +207,19 @@ fn moved(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if !cx.node.ha().relay_moved(args.at(2), &role::Moved { node: node.into_owned(), at }) {
         return Err(CommandError::new("ERR This node is not in that group"));
     }
+    cx.reply.ok();
+    Ok(After::Done)
+}
+
+/// `REPLCONF ahead`, with the words of a [`role::Claim`].
+fn ahead(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
+    let words = Vec::from_iter(args.iter().skip(2).flat_map(str::from_utf8));
+    let sender = peer_ip(cx.session.info.peer(), cx.session.info.unix);
+    let claim = role::Claim::parse(&words, sender).ok_or(CommandError::SYNTAX)?;
+    if !cx.node.may_name_servers(&cx.session.user) {
+        return Err(NAMES_A_SERVER);
+    }
+    cx.node.ha().take_claim(claim, cx.node.has_written()).map_err(CommandError::new)?;
     cx.reply.ok();
     Ok(After::Done)
 }

@@ -63,6 +63,7 @@ impl Node {
         let is_sync = self.in_sync().is_on();
         if self.is_replica() {
             self.repl().is_link_up()
+                && !self.role().is_cut_off()
                 && !self.group_settings.may_be_stale(self.now().mono())
                 && (!is_sync || self.ha.is_in_touch())
         } else if is_sync {

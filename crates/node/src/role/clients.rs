@@ -143,6 +143,24 @@ impl Node {
         }
     }
 
+    /// Takes a machine's judgement of whether it is isolated. A replica then misses deletions and revoked logins, so it closes its
+    /// clients' connections, and they look for another node. [`Node::has_shard_settings`] keeps new clients out.
+    pub fn set_cut_off(&self, is_isolated: bool) {
+        if !self.role().set_cut_off(is_isolated) {
+            return;
+        }
+        for client in self.clients.all() {
+            let is_of_group = client.is_sentinel()
+                || client.replica.load(Ordering::Relaxed)
+                || client.master.load(Ordering::Relaxed)
+                || self.access.is_member(&lock(&client.names).user);
+            if !is_of_group {
+                client.router.interrupt();
+                self.kill_client(&client);
+            }
+        }
+    }
+
     /// Closes the connections that get pushes.
     pub(crate) fn close_listeners(&self, with_routers: bool) {
         for client in self.clients.all() {

@@ -21,6 +21,7 @@
 
 mod bookmark;
 mod cursor;
+mod divergence;
 mod file;
 mod history;
 mod lanes;

@@ -46,7 +46,14 @@ impl ReplicaLink {
 
     /// Applies the group's record. True if that changed something.
     pub fn bind(&mut self, binding: Option<Binding>) -> bool {
-        self.keeps_data &= binding.is_none() || matches!(self.state, State::Loading { .. });
+        // The record has decided who is the master. A new handshake checks that.
+        if binding.is_some()
+            && std::mem::take(&mut self.keeps_data)
+            && matches!(self.state, State::Loading { .. })
+        {
+            self.leave_link();
+            self.state = State::Connect { at: MonoMs(0), how: How::AfterFailure };
+        }
         std::mem::replace(&mut self.binding, binding) != binding
     }
 

@@ -289,26 +289,14 @@ impl ReplicaLink {
 
     /// The data here may be newer than those of the configured master, which was not the master when they were
     /// written. The master is asked whether it has them. If not, its own are received and not taken over until
-    /// somebody says REPLICAOF, or [`ReplicaLink::obey`].
+    /// somebody says REPLICAOF.
     pub fn keep_data(&mut self) {
-        self.keeps_data = true;
+        self.keeps_data = self.can_continue;
     }
 
     /// See [`ReplicaLink::keep_data`].
     pub fn keeps_data(&self) -> bool {
         self.keeps_data
-    }
-
-    /// Nobody has decided who is the master: the configured one is. Returns false where that was clear already.
-    pub fn obey(&mut self, now: MonoMs) -> bool {
-        if !std::mem::take(&mut self.keeps_data) {
-            return false;
-        }
-        if matches!(self.state, State::Loading { .. }) {
-            self.leave_link();
-            self.connect(now, How::AfterFailure);
-        }
-        true
     }
 
     /// REPLICAOF host port at run time. Call it with all stripe locks held, so that no write

@@ -199,6 +199,20 @@ impl ReplicaLink {
         self.sync_failed(now);
     }
 
+    /// Whether the full sync that is under way may undo acknowledged writes. A sync record rules that out, or tells of the loss itself.
+    pub fn would_lose_writes(&self) -> bool {
+        let (replid, offset) = match &self.state {
+            _ if self.binding.is_some() => return false,
+            State::Transfer(transfer) => (transfer.replid, transfer.offset),
+            State::Loading { replid, offset, .. } => (*replid, *offset),
+            _ => return false,
+        };
+        let fork = self.introduction.as_ref().and_then(|master| master.fork.as_ref());
+        let fork = fork.and_then(|(id, end)| Some((ReplId::parse(id.as_bytes())?, *end)));
+        let histories = Vec::from_iter(replid.map(|id| (id, offset)).into_iter().chain(fork));
+        self.log.has_writes_beyond(&histories)
+    }
+
     /// Whether the disk has failed to store an RDB since the last sync.
     pub fn has_disk_failed(&self) -> bool {
         self.disk_backoff.is_some()
@@ -238,7 +252,7 @@ impl ReplicaLink {
             let address = self.address();
             return self.warning(format!(
                 "This replica has newer data than its configured master {address}: keeping it \
-                 until a sentinel picks a master."
+                 until a sentinel picks a master. To decide yourself, run REPLICAOF here."
             ));
         }
         let link = self.link;

@@ -198,10 +198,12 @@ fn a_master_that_lacks_data_waits_for_a_decision() {
     r.hear(format!("+FULLRESYNC {} 50\r\n", id('c')).as_bytes());
     let outputs = r.hear(b"$5\r\nREDIS");
     assert!(matches!(outputs.last(), Some(ReplicaOutput::RdbEnd { .. })));
-    // Or nobody decides.
+    // Or a sync record decides.
     let mut r = comes_with_data();
     refused(&mut r);
-    assert!(r.link.obey(r.now) && !r.link.obey(r.now));
+    let floor = role::Appointment { group: 1, ballot: [1, 1, 1], loss_epoch: 0 };
+    r.link.bind(Some(replication::Binding { floor, is_fenced: false, awaits_fsync: false }));
+    r.link.handle_timeout(r.now);
     assert!(matches!(
         r.outputs()[..],
         [ReplicaOutput::Close { .. }, ReplicaOutput::Connect { .. }]

@@ -139,6 +139,7 @@ impl Master {
             replica_read_only: true,
             replica_announced: true,
             came_back_empty: false,
+            nodes_ahead: Vec::new(),
             min_replicas: None,
         };
         let link = ReplicaLink::new(Arc::clone(&self.log), ReplicaOptions::default(), Prng::new(1));

@@ -497,6 +497,7 @@ fn info(r: &Replica) -> String {
         replica_read_only: true,
         replica_announced: true,
         came_back_empty: false,
+        nodes_ahead: Vec::new(),
         min_replicas: Some(10),
     };
     let marks = Arc::new(Watermarks::new());

@@ -123,7 +123,11 @@ impl RoleMachine {
     ) -> Result<(), &'static str> {
         let is_guarded = self.guard != GuardMode::Off;
         let sentinels_may_act = self.sentinel_seen && self.is_young(now);
+        let is_watched = self.is_watched_by_redoubt();
         let Some(tenure) = self.tenure_mut().filter(|_| is_guarded) else { return Ok(()) };
+        if would_lose_data && is_watched && !tenure.claimants.is_empty() {
+            return Err("NOMASTERLINK Can't SYNC: another node has newer data than this master");
+        }
         // An empty copy must not compete with the replica that has the data.
         if is_blank && tenure.loss == DataLoss::ReportedByReplica {
             return Err(
@@ -151,6 +155,7 @@ impl RoleMachine {
             tenure.newer_replica =
                 facts.newer_replica_connected.then_some(NewerReplica { check_at, ..replica });
         }
+        tenure.claimants.retain(|claimant| now < claimant.until);
         let was_held = tenure.is_unconfirmed();
         tenure.unconfirmed.take_if(|hold| hold.until <= now);
         tenure.isolated_until.take_if(|until| *until <= now);

@@ -14,6 +14,8 @@ const DEMOTION_MS: u64 = 30_000;
 const CONTACT_MS: u64 = 7000;
 /// The same after a start: sentinels try to reconnect twice a second.
 const FIRST_CONTACT_MS: u64 = 1000;
+/// The pause before an accepted claim is renewed.
+const RENEWAL_MS: u64 = 1000;
 /// How often a node says where it is before it gives up. The pauses grow, to about an hour in all.
 const CALLS_MAX: u64 = 85;
 
@@ -25,8 +27,16 @@ pub(super) struct Ties {
     sentinel_lost: Option<MonoMs>,
     replica_lost: Option<MonoMs>,
     goodbye: Option<MonoMs>,
-    pub call_at: Option<MonoMs>,
+    call_at: Option<MonoMs>,
     calls: u64,
+    /// When to renew a claim. Unlike the calls, that goes on after the sentinels have found this node.
+    renew_at: Option<MonoMs>,
+}
+
+impl Ties {
+    pub fn deadline(&self) -> Option<MonoMs> {
+        self.call_at.into_iter().chain(self.renew_at).min()
+    }
 }
 
 impl RoleMachine {
@@ -53,7 +63,7 @@ impl RoleMachine {
         has_written: bool,
         fork: Option<(String, u64)>,
     ) -> Introduction {
-        let Identity { node, group, .. } = self.identity().clone();
+        let Identity { node, group, promotions, .. } = self.identity().clone();
         let is_replacement = self.origin() == Some(Origin::StartedEmpty)
             && (now.since(self.started) < Self::REPLACEMENT_MS || !has_written);
         let is_restored =
@@ -62,7 +72,9 @@ impl RoleMachine {
             node,
             group,
             is_replacement,
-            restored: fork.filter(|_| is_restored),
+            restored: fork.clone().filter(|_| is_restored),
+            fork,
+            promotions,
             appointment: None,
         }
     }
@@ -96,6 +108,7 @@ impl RoleMachine {
         if is_full || group.is_some() {
             identity.group = group;
         }
+        identity.promotions = master.as_ref().map_or(identity.promotions, |it| it.promotions);
         identity.master = master.map(|master| (at, master.node));
     }
 
@@ -184,19 +197,33 @@ impl RoleMachine {
         )));
     }
 
+    pub(super) fn is_watched_by_redoubt(&self) -> bool {
+        self.ties.hold_ms.is_some()
+    }
+
+    pub(super) fn renew_claim(&mut self, now: MonoMs) {
+        self.ties.renew_at.get_or_insert(now + RENEWAL_MS);
+    }
+
     pub(super) fn await_sentinels(&mut self, now: MonoMs) {
         self.ties.call_at.get_or_insert(now + FIRST_CONTACT_MS);
     }
 
     pub(super) fn ties_timeout(&mut self, now: MonoMs) {
+        // No back-off in sync mode, where an empty node waits only briefly before it founds a group. None after a restart
+        // either: an outdated master that starts later holds its writes only briefly.
+        let is_urgent = self.appointed.is_some() || self.unwatched_at().is_some();
         let (ties, identity) = (&mut self.ties, &self.boot.identity);
+        let mut calls = ties.renew_at.take_if(|at| *at <= now).is_some();
         if ties.call_at.take_if(|at| *at <= now).is_some()
             && identity.group.is_some()
             && !identity.peers.is_empty()
         {
-            // No back-off in sync mode: an empty node waits only briefly before it founds a group.
-            ties.calls = if self.appointed.is_some() { 1 } else { ties.calls + 1 };
+            ties.calls = if is_urgent { 1 } else { ties.calls + 1 };
             ties.call_at = (ties.calls < CALLS_MAX).then(|| now + 1000 * ties.calls);
+            calls = true;
+        }
+        if calls {
             self.outputs.push_back(Output::AnnounceAddress);
         }
     }

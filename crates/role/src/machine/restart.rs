@@ -2,34 +2,30 @@
 
 use super::{RoleMachine, State};
 use crate::record::role_text;
-use crate::{
-    Assignment, Boot, Demotion, Origin, Output, Promotion, Remember, TimeoutFacts, Transition,
-};
+use crate::{Assignment, Boot, Demotion, Origin, Output, Remember, TimeoutFacts, Transition};
 use std::net::IpAddr;
 use stdx::MonoMs;
 
 /// How long to wait for the recorded master or a sentinel. Both may be gone for good.
 const RECORDED_MASTER_MS: u64 = 15_000;
-/// How long a node at a new address keeps data that its master lacks. Sentinels may start later.
-const DECISION_MS: u64 = 30_000;
 /// After this long without a sentinel, the node no longer counts as watched.
 const WATCHED_MS: u64 = 3_600_000;
 
-/// A start that is still provisional. The deadlines are set once the data is loaded.
+/// A start that is still provisional. The deadline is set once the data is loaded.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Recovery {
     None,
     /// The node took the recorded role.
     Recorded(Option<MonoMs>),
     /// The node took the configured role, but its data may be newer than that master's.
-    Moved(Option<MonoMs>),
+    Moved,
 }
 
 impl Recovery {
     pub fn deadline(self) -> Option<MonoMs> {
         match self {
-            Recovery::None => None,
-            Recovery::Recorded(until) | Recovery::Moved(until) => until,
+            Recovery::None | Recovery::Moved => None,
+            Recovery::Recorded(until) => until,
         }
     }
 }
@@ -37,11 +33,15 @@ impl Recovery {
 impl RoleMachine {
     /// True if a replica must keep its data until a sentinel has picked the master.
     pub fn awaits_decision(&self) -> bool {
-        matches!(self.recovery, Recovery::Moved(_))
+        matches!(self.recovery, Recovery::Moved)
     }
 
     /// True if [`RoleMachine::handle_timeout`] would change the role, and so needs all stripe locks.
     pub fn timeout_changes_role(&self, now: MonoMs, facts: TimeoutFacts) -> bool {
+        self.boot.configured.is_some() && self.has_lost_recorded_master(now, facts)
+    }
+
+    fn has_lost_recorded_master(&self, now: MonoMs, facts: TimeoutFacts) -> bool {
         matches!(self.recovery, Recovery::Recorded(Some(until)) if until <= now)
             && matches!(self.state, State::Replica { .. })
             && !facts.master_answered
@@ -60,7 +60,7 @@ impl RoleMachine {
                 )));
                 (role, Recovery::Recorded(None), Transition::StartedAsRecorded)
             }
-            Some(_) => (&boot.configured, Recovery::Moved(None), Transition::StartedAtNewAddress),
+            Some(_) => (&boot.configured, Recovery::Moved, Transition::StartedAtNewAddress),
             None => (&boot.configured, Recovery::None, Transition::StartedAsConfigured),
         };
         if let Some(master) = role {
@@ -71,10 +71,8 @@ impl RoleMachine {
     }
 
     pub(super) fn loaded(&mut self, now: MonoMs, has_keys: bool) {
-        match &mut self.recovery {
-            Recovery::None => {}
-            Recovery::Recorded(until) => *until = Some(now + RECORDED_MASTER_MS),
-            Recovery::Moved(until) => *until = Some(now + DECISION_MS),
+        if let Recovery::Recorded(until) = &mut self.recovery {
+            *until = Some(now + RECORDED_MASTER_MS);
         }
         if let Some(tenure) = self.tenure_mut().filter(|_| !has_keys) {
             tenure.origin = Origin::StartedEmpty;
@@ -93,20 +91,28 @@ impl RoleMachine {
         if self.recovery.deadline().is_none_or(|until| now < until) {
             return;
         }
-        if self.awaits_decision() {
-            self.outputs.push_back(Output::AcceptConfiguredMaster);
-        } else if self.timeout_changes_role(now, facts) {
-            self.outputs.push_back(Output::Notice(
-                "No contact with the last master or any sentinel: reverting to the configured role."
-                    .into(),
-            ));
-            self.count(Transition::FellBackToConfigured);
-            match self.boot.configured.clone() {
-                None => self.become_master(Promotion::Ordered),
-                Some(master) => self.become_replica(master, Demotion::Ordered),
-            }
+        if self.has_lost_recorded_master(now, facts) {
+            self.fall_back();
         }
         self.recovery = Recovery::None;
+    }
+
+    /// Looks for the group at the configured master. Silence says nothing about whose data is newer, so the node keeps its data,
+    /// and never promotes itself.
+    fn fall_back(&mut self) {
+        let Some(master) = self.boot.configured.clone() else {
+            return self.outputs.push_back(Output::Warning(
+                "No contact with the last master or any sentinel. This node stays a replica, because that master may have \
+                 newer data. If it is gone for good, run REPLICAOF NO ONE here."
+                    .into(),
+            ));
+        };
+        self.outputs.push_back(Output::Notice(
+            "No contact with the last master or any sentinel: trying the configured master.".into(),
+        ));
+        self.count(Transition::FellBackToConfigured);
+        self.become_replica(master, Demotion::Ordered);
+        self.outputs.push_back(Output::KeepData);
     }
 
     pub(super) fn unwatched_at(&self) -> Option<MonoMs> {

@@ -59,8 +59,8 @@ impl RoleMachine {
     }
 
     pub(super) fn begin_switchover(&mut self, by_sentinel: bool) {
-        let State::Master(tenure) = self.state else { return };
-        self.state = State::Draining { tenure, by_sentinel };
+        let State::Master(tenure) = &mut self.state else { return };
+        self.state = State::Draining { tenure: std::mem::take(tenure), by_sentinel };
         self.count(Transition::Draining);
         self.outputs.push_back(Output::NotifyBegun);
     }
@@ -92,7 +92,8 @@ impl RoleMachine {
 
     pub(super) fn abort_switchover(&mut self) {
         match self.state {
-            State::Draining { tenure, .. } => {
+            State::Draining { ref tenure, .. } => {
+                let tenure = tenure.clone();
                 self.cancel_switchover();
                 self.state = State::Master(tenure);
                 self.count(Transition::SwitchoverAborted);

@@ -1,7 +1,8 @@
 //! The directory `set-aside`: data and files that a node gives up, kept for the operator. The server never loads them.
 //!
 //! An entry is named after its cause and numbers that grow. The newest [`KEPT`] of each cause stay, so that routine repairs never
-//! displace the data of a loss. A machine keeps the data of every loss and of every move, and every file that somebody else has put in its way.
+//! displace the data of a loss. So does the largest entry of [`Cause::Diverged`], which a master that keeps coming back empty would
+//! otherwise displace. A machine keeps the data of every loss and of every move, and every file that somebody else has put in its way.
 
 use super::delete;
 use os::fs;
@@ -14,6 +15,7 @@ use std::sync::{Mutex, PoisonError};
 const KEPT: usize = 2;
 const LOSS: &str = "loss";
 const DIFFERING: &str = "differing";
+const DIVERGED: &str = "diverged";
 const DAMAGED: &str = "damaged";
 const FOUND: &str = "found";
 const SOURCE: &str = "source";
@@ -27,25 +29,29 @@ pub enum Cause {
     Differing,
     /// It came from the source of a move, and the next master has another history. This is its replication ID and offset.
     Source(replication::ReplId, u64),
+    /// It may have writes that its next master lacks, and no sync record vouches for that master. The fields are the same.
+    Diverged(replication::ReplId, u64),
 }
 
 /// See the module's documentation.
 #[derive(Default)]
 pub struct SetAside {
     dir: PathBuf,
+    /// See [`SetAside::open`].
+    suffix: String,
     /// The entries at the last look.
     listed: Mutex<Vec<PathBuf>>,
     /// See [`SetAside::guard_history`].
     guards_history: AtomicBool,
-    /// The last entry of [`Cause::Source`], so that a sync that is tried again makes no second one.
-    last_of_source: Mutex<Option<(Cause, PathBuf)>>,
+    /// The last entry of [`Cause::Source`] or [`Cause::Diverged`], so that a sync that is tried again makes no second one.
+    last_of_history: Mutex<Option<(Cause, PathBuf)>>,
 }
 
 impl SetAside {
     /// That of the current directory, for a node whose files end in `suffix`.
     pub fn open(suffix: &str) -> SetAside {
         let dir = os::folder().join(format!("set-aside{suffix}"));
-        let aside = SetAside { dir, ..SetAside::default() };
+        let aside = SetAside { dir, suffix: suffix.to_owned(), ..SetAside::default() };
         aside.refresh();
         aside
     }
@@ -66,24 +72,37 @@ impl SetAside {
 
     /// Looks at the directory again.
     pub fn refresh(&self) {
-        let entries = [LOSS, DIFFERING, DAMAGED, FOUND, SOURCE]
+        let entries = [LOSS, DIVERGED, DIFFERING, DAMAGED, FOUND, SOURCE]
             .into_iter()
             .flat_map(|cause| self.entries(cause));
         let paths = entries.map(|(_, path)| path).collect();
         *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = paths;
     }
 
+    /// The directory of a cause's entries, and how their names begin. Every kind of server keeps diverged data in the same place,
+    /// where an operator will look for it. The name then tells servers apart that share a directory.
+    fn place(&self, cause: &str) -> (PathBuf, String) {
+        match cause {
+            DIVERGED => (
+                self.dir.with_file_name("set-aside"),
+                cause.to_owned() + &self.suffix.replace('-', "_"),
+            ),
+            _ => (self.dir.clone(), cause.to_owned()),
+        }
+    }
+
     /// Oldest first. A file that the operator has renamed is no entry.
     fn entries(&self, cause: &str) -> Vec<(Vec<u64>, PathBuf)> {
+        let (dir, prefix) = self.place(cause);
         let numbers = |name: &str| -> Option<Vec<u64>> {
             let name = name.strip_suffix(".rdb").unwrap_or(name);
-            name.strip_prefix(cause)?
+            name.strip_prefix(&prefix)?
                 .strip_prefix('-')?
                 .split('-')
                 .map(|it| it.parse().ok())
                 .collect()
         };
-        let all = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let all = fs::read_dir(dir).into_iter().flatten().flatten();
         let mut entries: Vec<_> =
             all.filter_map(|it| Some((numbers(it.file_name().to_str()?)?, it.path()))).collect();
         entries.sort();
@@ -92,7 +111,8 @@ impl SetAside {
 
     fn next(&self, cause: &str) -> PathBuf {
         let last = self.entries(cause).pop().map_or(0, |(numbers, _)| numbers[0]);
-        self.dir.join(format!("{cause}-{}", last.saturating_add(1)))
+        let (dir, prefix) = self.place(cause);
+        dir.join(format!("{prefix}-{}", last.saturating_add(1)))
     }
 
     /// Has `write` put an RDB at a path, or a directory at that path without its extension. Returns which. Only the first entry of
@@ -106,12 +126,13 @@ impl SetAside {
             Cause::Loss([generation, epoch]) => {
                 (LOSS, self.dir.join(format!("{LOSS}-{generation}-{epoch}.rdb")))
             }
-            Cause::Source(..) => {
-                let mut last = self.last_of_source.lock().unwrap_or_else(PoisonError::into_inner);
+            Cause::Source(..) | Cause::Diverged(..) => {
+                let name = if matches!(cause, Cause::Source(..)) { SOURCE } else { DIVERGED };
+                let mut last = self.last_of_history.lock().unwrap_or_else(PoisonError::into_inner);
                 last.take_if(|(earlier, _)| *earlier != cause);
                 (
-                    SOURCE,
-                    last.get_or_insert_with(|| (cause, self.next(SOURCE).with_extension("rdb")))
+                    name,
+                    last.get_or_insert_with(|| (cause, self.next(name).with_extension("rdb")))
                         .1
                         .clone(),
                 )
@@ -120,8 +141,10 @@ impl SetAside {
         };
         let dir = path.with_extension("");
         if !fs::exists(&path)? && size_of(&dir) == 0 {
-            create_dir(&self.dir).and_then(|()| write(&path))?;
-            if name == DIFFERING || runtime::Instance::current().copies().is_none() {
+            create_dir(&self.place(name).0).and_then(|()| write(&path))?;
+            if matches!(name, DIFFERING | DIVERGED)
+                || runtime::Instance::current().copies().is_none()
+            {
                 self.prune(name, &path);
             }
         }
@@ -163,11 +186,13 @@ impl SetAside {
 
     /// What cannot be deleted is tried again with the next entry.
     fn prune(&self, cause: &str, new: &Path) {
-        let older = self.entries(cause).into_iter().rev().filter(|(_, path)| path != new);
-        for (_, path) in older.skip(KEPT - 1) {
-            let files = fs::read_dir(&path).into_iter().flatten().flatten();
+        let paths = Vec::from_iter(self.entries(cause).into_iter().map(|(_, path)| path));
+        let largest = paths.iter().filter(|_| cause == DIVERGED).max_by_key(|path| size_of(path));
+        let older = paths.iter().rev().filter(|path| *path != new).skip(KEPT - 1);
+        for path in older.filter(|path| Some(*path) != largest) {
+            let files = fs::read_dir(path).into_iter().flatten().flatten();
             files.for_each(|file| _ = delete::remove(&file.path()));
-            if delete::remove(&path).or_else(|_| fs::remove_dir(&path)).is_ok() {
+            if delete::remove(path).or_else(|_| fs::remove_dir(path)).is_ok() {
                 let path = path.display();
                 crate::log::notice(&format!(
                     "Deleted {path}: only the newest {KEPT} of its kind are kept."
@@ -214,6 +239,20 @@ fn create_dir(dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_diverged_copies_do_not_displace_the_largest() {
+        let home = tempfile::tempdir().unwrap();
+        runtime::Instance::new(home.path()).within(|| {
+            let aside = SetAside::open("");
+            for (offset, text) in (0..).zip(["a", "all the data", "b", "c", "d"]) {
+                let cause = Cause::Diverged(replication::ReplId::NONE, offset);
+                aside.keep_data(cause, |path| fs::write(path, text)).unwrap();
+            }
+            let kept = [2, 4, 5].map(|number| aside.dir.join(format!("diverged-{number}.rdb")));
+            assert_eq!(aside.listed(), kept);
+        });
+    }
 
     #[test]
     fn each_cause_keeps_its_newest_two_and_a_loss_its_first_data() {

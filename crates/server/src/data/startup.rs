@@ -270,7 +270,10 @@ impl Restored {
                 if node.log().expects_backup() {
                     node.log().inherit(rebuilt);
                 }
-                node.repl().link().note_restored(keeps_data);
+                node.repl().link().note_restored();
+                if keeps_data {
+                    node.ha().keep_data();
+                }
             }
         }
     }

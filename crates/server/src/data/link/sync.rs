@@ -12,7 +12,7 @@
 //! Source: redis 7.0 `replication.c:readSyncBulkPayload`, `useDisklessLoad`.
 
 use super::pipe::{Feed, Pipe, pipe};
-use super::validate::{Validation, may_have_data, why_set_aside};
+use super::validate::{Validation, may_have_data, set_aside, why_set_aside};
 use super::{Helped, LinkDriver};
 use crate::data::cache::ReadOnce;
 use crate::data::delete;
@@ -56,7 +56,7 @@ pub enum Asked {
 /// The RDB that comes in.
 pub enum Incoming {
     /// Into a file.
-    File { link: LinkId, file: File, path: PathBuf, validation: Validation },
+    File { link: LinkId, file: File, path: PathBuf, validation: Validation, cause: Option<Cause> },
     /// Into memory.
     Memory { link: LinkId, feed: Option<Feed>, loaded: Option<LoadedData>, asked: Option<Asked> },
 }
@@ -114,12 +114,13 @@ impl LinkDriver {
         same_history: bool,
     ) {
         let kept = node.repl().link().keeps_data();
-        let cause = why_set_aside(node, &self.tools)
-            .filter(|cause| *cause == Cause::Differing || !same_history);
+        let cause = why_set_aside(node, &self.tools, same_history);
+        // Diverged data is set aside only if the disk allows that, so a diskless load stays one.
+        let needs_file = cause.is_some_and(|cause| !matches!(cause, Cause::Diverged(..)));
         let has_disk_failed = node.repl().link().has_disk_failed();
         let beside = match node.settings().config.repl_diskless_load {
             // It may have to wait for long, and the node has to answer meanwhile.
-            _ if kept || cause.is_some() => None,
+            _ if kept || needs_file => None,
             ReplDisklessLoad::Swapdb if node.has_memory_for_second_copy() => Some(true),
             ReplDisklessLoad::OnEmptyDb if node.keyspace().key_count() == 0 => Some(false),
             _ if has_disk_failed && !may_have_data(node) => Some(false),
@@ -142,9 +143,12 @@ impl LinkDriver {
                 }
                 say("Loading DB in memory");
                 let (feed, pipe) = pipe(Arc::clone(&self.waker));
+                let tools = Arc::clone(&self.tools);
+                let keep = move || cause.map_or(Ok(()), |cause| set_aside(&tools, cause));
                 self.queue_load(link, move |node| match beside {
-                    true => load_beside(node, pipe),
+                    true => load_beside(node, pipe).and_then(|data| keep().map(|()| data)),
                     false => {
+                        keep()?;
                         replace_data(node, |node| load::load(node, pipe, LoadHow::FROM_MASTER))
                     }
                 });
@@ -160,8 +164,8 @@ impl LinkDriver {
         *self.tools.received.lock().unwrap_or_else(PoisonError::into_inner) = Some(path.clone());
         match crate::data::cache::stream_of(node).create(&path) {
             Ok(file) => {
-                let validation = self.begin_validation(link, cause);
-                self.incoming = Some(Incoming::File { link, file, path, validation });
+                let validation = self.begin_validation(link);
+                self.incoming = Some(Incoming::File { link, file, path, validation, cause });
             }
             Err(error) => {
                 crate::log::write(

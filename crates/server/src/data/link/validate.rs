@@ -2,7 +2,7 @@
 //!
 //! The loading thread decodes the RDB and discards each value while the link thread writes the same bytes to the file.
 //! That needs memory for one value at a time, overlaps with the transfer, and ends a useless transfer early.
-//! Afterwards the same thread sets the replica's data aside, if it may be the better one.
+//! Once the RDB is to be loaded, the same thread sets the replica's data aside, if it may be the better one.
 
 use super::pipe::{Feed, pipe};
 use super::sync::Incoming;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 pub enum Validation {
     /// The transfer is running, and its bytes go here too.
     Reading(Feed),
-    /// The file is complete, and is loaded as soon as it has passed.
+    /// The file is complete, and is loaded as soon as it has passed and the node's data is set aside.
     Awaited,
     /// It has passed, or the node has no data to lose.
     Passed,
@@ -35,22 +35,35 @@ pub fn may_have_data(node: &Node) -> bool {
     node.scripts().is_busy() || node.scripts().has_functions() || node.keyspace().key_count() > 0
 }
 
-/// Why the data must be set aside before a full sync replaces it.
-pub fn why_set_aside(node: &Node, tools: &Tools) -> Option<Cause> {
+/// Why the data must be set aside before the full sync that has begun replaces it. `same_history`: the master has this node's
+/// replication ID.
+pub fn why_set_aside(node: &Node, tools: &Tools, same_history: bool) -> Option<Cause> {
     let config = &node.shared_settings().config;
     let stays_off_disk = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
-    let differs = node.repl().link().has_wrong_data();
-    let cause = node.ha().unsettled_loss().map(Cause::Loss).or(differs.then_some(Cause::Differing));
-    let of_source = || Cause::Source(node.log().ids().replid, node.log().offset());
-    cause
-        .or_else(|| tools.set_aside.guards_history().then(of_source))
-        .filter(|_| !stays_off_disk && may_have_data(node))
+    if stays_off_disk || !may_have_data(node) {
+        return None;
+    }
+    let (link, replid, offset) = (node.repl().link(), node.log().ids().replid, node.log().offset());
+    if let Some(loss) = node.ha().unsettled_loss() {
+        return (!same_history).then_some(Cause::Loss(loss));
+    }
+    if link.has_wrong_data() {
+        return Some(Cause::Differing);
+    }
+    if tools.set_aside.guards_history() {
+        return (!same_history).then_some(Cause::Source(replid, offset));
+    }
+    // A replica that moves to another shard leaves its data with the old one.
+    (!config.is_cache() && link.would_lose_writes() && !node.has_only_foreign_keys())
+        .then_some(Cause::Diverged(replid, offset))
 }
 
 /// Without space for the copy, a machine moves its AOF instead, if that may be the only one with some writes. In other cases the sync
-/// goes on without the copy: waiting would not cure that, and the group needs this node.
-fn set_aside(tools: &Tools, cause: Cause) -> Result<(), String> {
-    let is_needed = tools.supervisor.is_some() && cause != Cause::Differing;
+/// goes on without the copy: waiting would not cure that, and the group needs this node. [`Cause::Diverged`] never fails, because
+/// Redis would replicate without the copy.
+pub fn set_aside(tools: &Tools, cause: Cause) -> Result<(), String> {
+    let is_optional = matches!(cause, Cause::Diverged(..));
+    let is_needed = tools.supervisor.is_some() && !is_optional && cause != Cause::Differing;
     let kept = tools.set_aside.keep_data(cause, |path| {
         let (answer, done) = os::mpsc::channel();
         tools.snapshot(Job::Copy(path.to_owned(), answer));
@@ -69,7 +82,9 @@ fn set_aside(tools: &Tools, cause: Cause) -> Result<(), String> {
         }
     });
     let what = match cause {
-        Cause::Loss(_) => "This node's data may have writes that the new master lacks",
+        Cause::Loss(_) | Cause::Diverged(..) => {
+            "This node's data may have writes that the new master lacks"
+        }
         Cause::Source(..) => {
             "This node's data from the source may have writes that its master now lacks"
         }
@@ -80,7 +95,7 @@ fn set_aside(tools: &Tools, cause: Cause) -> Result<(), String> {
             "{what}. It is set aside as {}, which `redoubt backup restore` reads.",
             path.display()
         ),
-        Err(error) if error.kind() == ErrorKind::StorageFull => {
+        Err(error) if is_optional || error.kind() == ErrorKind::StorageFull => {
             format!("{what}. It is replaced without being set aside: {}.", os::sys::reason(&error))
         }
         Err(error) => {
@@ -94,12 +109,11 @@ fn set_aside(tools: &Tools, cause: Cause) -> Result<(), String> {
 }
 
 impl LinkDriver {
-    pub(super) fn begin_validation(&mut self, link: LinkId, cause: Option<Cause>) -> Validation {
-        let ((feed, pipe), tools) = (pipe(Arc::clone(&self.waker)), Arc::clone(&self.tools));
+    pub(super) fn begin_validation(&mut self, link: LinkId) -> Validation {
+        let (feed, pipe) = pipe(Arc::clone(&self.waker));
         self.run_on_loader(move |node| {
             let valid = if may_have_data(node) { load::validate(node, pipe) } else { Ok(()) };
-            let keep = |()| cause.map_or(Ok(()), |cause| set_aside(&tools, cause));
-            Helped::Validated(link, valid.and_then(keep))
+            Helped::Validated(link, valid)
         });
         Validation::Reading(feed)
     }
@@ -121,10 +135,16 @@ impl LinkDriver {
 
     /// Whether the received RDB may be loaded now. If not, it is rejected, or loaded once it has passed.
     pub(super) fn finish_validation(&mut self, node: &Node) -> bool {
-        let Some(Incoming::File { link, validation, .. }) = &mut self.incoming else { return true };
+        let Some(Incoming::File { link, validation, cause, .. }) = &mut self.incoming else {
+            return true;
+        };
         let link = *link;
         match std::mem::replace(validation, Validation::Awaited) {
-            Validation::Passed => return true,
+            Validation::Passed => {
+                let Some(cause) = cause.take() else { return true };
+                let tools = Arc::clone(&self.tools);
+                self.run_on_loader(move |_| Helped::Validated(link, set_aside(&tools, cause)));
+            }
             Validation::Reading(feed) => feed.end(),
             Validation::Awaited => {}
             Validation::Failed(reason) => self.reject_rdb(node, link, &reason),
