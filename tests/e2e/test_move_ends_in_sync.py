@@ -1,9 +1,10 @@
-"""A Sentinel group that has moved into `redoubt node` ends in sync mode: docs/guide/node.md."""
+"""A group that has moved into `redoubt node` ends in sync mode: docs/guide/node.md."""
 
 import pytest
 
 from harness import PRODUCT, wait_until
 from node_support import PASSWORD, SETTLE, master_of, plan, wait_whole
+from test_node_from import follow, source, wait_note
 
 pytestmark = [pytest.mark.redoubt_only, pytest.mark.full]
 
@@ -27,3 +28,16 @@ def test_the_move_switches_to_sync_mode_once(world):
     machines[0].group("set", "replication-mode", "async")
     master_of(machines).restart()
     assert wait_whole(machines)["mode"] == "async"
+
+
+def test_a_move_from_a_source_ends_in_sync_mode_after_restarts(world):
+    old = source(world)
+    old.cmd("SET", "key", 1)
+    machines = follow(world, f"{old.ip}:{old.port}")
+    for machine in machines:
+        machine.stop()
+    for machine in machines:
+        machine.start()
+    wait_note(machines[0], "Every machine has the data")
+    machines[0].group("cutover", "--yes")
+    assert wait_whole(machines)["mode"] == "sync"
