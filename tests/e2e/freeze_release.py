@@ -1,24 +1,24 @@
 """Writes the fixtures of a release: `python tests/e2e/freeze_release.py BINARY NAME`, with the tests' Python.
 
-They go to tests/fixtures/NAME and tests/cards/NAME. A fixture that exists is never written again. Everything runs in a
-new network namespace, so it needs root or unprivileged user namespaces.
+They go to tests/fixtures/NAME.tar.xz and tests/cards/NAME. An archive that exists is never written again. Run it on the
+release's tree, whose chart it copies. Everything runs in a new network namespace, so it needs root or unprivileged
+user namespaces.
 """
 
 import json
 import os
 import random
 import shutil
-import socket
 import sys
 
 from backup_support import Archive, moment
 from files import rewrite
-from harness import Raw, World, encode, library, wait_until
+from harness import ROOT, Raw, World, library, wait_until
 from machine import unshare
 from network import sh
 from node_support import PASSWORD as GROUP_PASSWORD, SETTLE, Machine, master_of
 from stored import (
-    FIXTURES, PLACEHOLDER, Node, cluster_state, contents, machines_at, machines_from, own_archive, pairs, replace_path,
+    PACKED, PLACEHOLDER, Node, cluster_state, contents, machines_at, machines_from, own_archive, pairs, replace_path,
     sentinel_state, shard_layout, shards_at,
 )
 from sync_support import SYNC, others, replication, wait_in_sync as wait_members
@@ -274,30 +274,6 @@ def rdb_14(scene):
     node.cmd("SAVE")
     assert (node.dir / "dump.rdb").read_bytes().startswith(b"REDIS0014")
     return {"contents": contents(node)}
-
-
-def aof_with_failed_commands(scene):
-    """A replica of 2eb4707 logs the commands of a newer master that it could not apply."""
-    node = scene.with_options("node", "--appendonly yes")
-    with socket.create_server(("127.0.0.1", scene.next_port)) as listener:
-        node.cmd("SAVE")
-        snapshot = (node.dir / "dump.rdb").read_bytes()
-        node.cmd("REPLICAOF", *listener.getsockname())
-        link = listener.accept()[0]
-    while b"PSYNC" not in (request := link.recv(4096)):
-        link.sendall(b"+PONG\r\n" if b"PING" in request else b"+OK\r\n" * request.count(b"REPLCONF"))
-    link.sendall(b"+FULLRESYNC %s 0\r\n$%d\r\n%s" % (b"a" * 40, len(snapshot), snapshot))
-    node.wait_link_up()
-    wait_until(lambda: node.info("persistence")["aof_rewrite_in_progress"] == "0", "the AOF has its base")
-    commands = "SELECT 0; SET a 1; SET a 2 NEWOPTION; APPEND a b c; MULTI; SET b 1; SET b 2 NEWOPTION; EXEC; SET c 1"
-    link.sendall(b"".join(encode(*command.split()) for command in commands.split(";")))
-    wait_until(lambda: node.cmd("GET", "c"), "the stream is applied")
-    node.cmd("REPLICAOF", "NO", "ONE")
-    assert node.stop() == 0
-    assert b"NEWOPTION" in b"".join(part.read_bytes() for part in node.dir.rglob("*.incr.aof"))
-    facts = {"contents": contents(node.start())}
-    node.stop()
-    return facts
 
 
 def sync_group(scene):
@@ -664,7 +640,7 @@ SCENES = {
     "volume-of-another-network": volume_of_another_network,
     "cluster": cluster,
     "up": up,
-    "aof-with-failed-commands": aof_with_failed_commands,
+    "aof-with-failed-commands": None,  # Only 2eb4707 wrote it. The entry keeps the later scenes' ports.
     "rdb-14": rdb_14,
     "sync-group": sync_group,
     "sync-cluster": sync_cluster,
@@ -687,18 +663,6 @@ SCENES = {
     "shard-given-up": shard_given_up,
     "json-and-bloom": json_and_bloom,
 }
-SINCE_0_2, SINCE_0_3, SINCE_0_4 = (
-    list(SCENES)[list(SCENES).index(first):] for first in ("group-settings", "machine-alone", "move-taken-over")
-)
-# What a release cannot write.
-LACKS = {
-    "2eb4707": {"rdb-14", "sync-group", "sync-cluster", "up-with-router", *SINCE_0_2},
-    "65ccdb6": {"aof-with-failed-commands", *SINCE_0_2},
-    "e4ff18d": {"aof-with-failed-commands", *SINCE_0_3},
-    "d7ef6f0": {"aof-with-failed-commands", *SINCE_0_4},
-    "055e45c": {"aof-with-failed-commands", "json-and-bloom"},
-    "0f0232c": {"aof-with-failed-commands"},
-}
 
 
 def freeze(play, first_port, target):
@@ -713,7 +677,7 @@ def freeze(play, first_port, target):
     (target / "fixture.json").write_text(json.dumps(recorded, indent=1, sort_keys=True) + "\n")
     for path in target.rglob("*"):
         assert path.is_dir() or bytes(world.dir) not in path.read_bytes(), f"{path} holds a path of this machine"
-    cards = FIXTURES.parent / "cards" / target.parent.name
+    cards = PACKED.parent / "cards" / target.parent.name
     for name, text in scene.cards.items():
         cards.mkdir(exist_ok=True)
         (cards / name).write_text(text)
@@ -727,10 +691,16 @@ def main(binary, release, isolated=None):
     sh("ip", "link", "set", "lo", "up")
     sh("ip", "address", "add", f"{FORMER_ADDRESS}/32", "dev", "lo")
     os.environ["REDOUBT_BIN"] = os.path.abspath(binary)
+    assert not (PACKED / f"{release}.tar.xz").exists(), "that release is frozen already"
+    # A run that has failed continues with the scenes that are missing.
+    staging = ROOT / "target" / "freezing" / release
     for position, (name, play) in enumerate(SCENES.items()):
-        if name not in LACKS.get(release, ()) and not (FIXTURES / release / name).exists():
+        if play and not (staging / name).exists():
             print(name, flush=True)
-            freeze(play, 11_500 + 10 * position, FIXTURES / release / name)
+            freeze(play, 11_500 + 10 * position, staging / name)
+    (staging / "chart").mkdir(exist_ok=True)
+    shutil.copy(ROOT / "charts" / "redoubt" / "values.yaml", staging / "chart")
+    shutil.make_archive(str(PACKED / release), "xztar", staging.parent, release)
 
 
 if __name__ == "__main__":

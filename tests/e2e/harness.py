@@ -39,11 +39,9 @@ RUNS = Path(os.environ.get("E2E_RUNS", ROOT / "target" / "e2e-runs"))
 
 # Where servers like `redis-7.4` are installed (crates/xtask/src/newer.rs).
 NEWER = os.environ.get("E2E_NEWER")
-# The binaries of the releases. Each commit is a kind (crates/xtask/src/release.rs).
-RELEASES = {
-    commit: os.environ.get(f"REDOUBT_RELEASE_BIN_{commit.upper()}")
-    for commit in ("2eb4707", "65ccdb6", "e4ff18d", "d7ef6f0", "055e45c", "0f0232c")
-}
+# The last release's commit is a kind too (crates/xtask/src/release.rs).
+RELEASE = "0f0232c"
+RELEASES = {RELEASE: os.environ.get(f"REDOUBT_RELEASE_BIN_{RELEASE.upper()}")}
 
 # The mode of groups and clusters whose tests name none. Those tests are about asynchronous failover; E2E_MODE=auto runs them anyway.
 MODE = os.environ.get("E2E_MODE", "async")

@@ -89,6 +89,11 @@ def group(*words, code=0, **variables):
     return done.stdout
 
 
+def remarks(status):
+    """The texts of a status's findings and notices."""
+    return " ".join(entry["text"] for entry in status["findings"] + status["notices"])
+
+
 def plan(world, *args, count=3, **options):
     """Machines that list each other, and have not started."""
     machines = [Machine(world, *args, **options) for _ in range(count)]

@@ -1,15 +1,18 @@
 """Data directories that a release wrote (tests/fixtures), and the nodes that run on a copy of one.
 
-A fixture is byte for byte what the release left, without logs and with its own path replaced by PLACEHOLDER in
-configuration files. `fixture.json` holds each node's command line and what the release reported before it stopped.
+Each release has one archive, with a directory for each fixture. A fixture is byte for byte what the release
+left, without logs and with its own path replaced by PLACEHOLDER in configuration files.
+`fixture.json` holds each node's command line and what the release reported before it stopped.
 Ports are part of the stored state, so each fixture has fixed ones, below those that `free_port` hands out.
 """
 
+import fcntl
 import hashlib
 import json
 import os
 import shutil
 import socket
+import tempfile
 
 import redis
 
@@ -18,8 +21,27 @@ from harness import ROOT, RespError, SentinelNode, Server, redoubt_binary, text,
 from node_support import PASSWORD, plan
 from shards_support import Shards
 
-FIXTURES = ROOT / "tests" / "fixtures"
+PACKED = ROOT / "tests" / "fixtures"
 PLACEHOLDER = "/FIXTURE"
+
+
+def unpack():
+    """Unpacks the archives once for all test processes, into a directory that is named after their contents."""
+    archives = sorted(PACKED.glob("*.tar.xz"))
+    digest = hashlib.sha256(b"".join(path.read_bytes() for path in archives)).hexdigest()[:16]
+    target = ROOT / "target" / "fixtures" / digest
+    target.parent.mkdir(parents=True, exist_ok=True)
+    with (target.parent / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not target.exists():
+            scratch = tempfile.mkdtemp(dir=target.parent)
+            for path in archives:
+                shutil.unpack_archive(path, scratch)
+            os.rename(scratch, target)
+    return target
+
+
+FIXTURES = unpack()
 
 
 class Node(Server, SentinelNode):

@@ -14,7 +14,7 @@ import pytest
 from copies_support import own, rewrite
 from group_shapes import SHAPES, Group
 from harness import encode, wait_until
-from node_support import PASSWORD, SETTLE
+from node_support import PASSWORD, SETTLE, remarks
 from sync_support import kill_all
 from test_prometheus import RULES, dashboard_queries, promtool
 from web import scrape, value
@@ -292,7 +292,7 @@ def lost_majority(group, monitor, past):
     # A spare may have a vote.
     lost = group.members()[:2] + group.members(None)
     kill_all(lost)
-    group.until("the group is blocked", lambda now: now["state"] == "blocked" and "accept-loss" in str(now["notes"]))
+    group.until("the group is blocked", lambda now: now["state"] == "blocked" and "accept-loss" in remarks(now))
     alerts = ["NoMaster", "NoQuorum", "SyncBlocked", "NotReady", "ReplicaLinkDown", "RouterWithoutMaster"]
     monitor.expect(past, *alerts, silent=["PossibleDataLoss"])
     group.run("accept-loss")
@@ -358,7 +358,7 @@ def test_a_group_that_follows_a_source_only_warns_of_that(world):
     group = Group(world, "three", "--from", f"{source.ip}:{source.port}")
     for machine in group.machines:
         machine.start()
-    group.until("the machines follow", lambda now: "Every machine has the data" in str(now["notes"]))
+    group.until("the machines follow", lambda now: "Every machine has the data" in remarks(now))
     monitor = Monitor(group)
     monitor.expect([], "GroupWarning", silent=ALERTS - {"GroupWarning"})
     group.run("cutover", "--yes")

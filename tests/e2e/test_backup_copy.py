@@ -130,7 +130,7 @@ def test_expiry_is_no_change_and_nor_is_a_write_outside_the_selection(world):
         wait_until(lambda: not source.cmd("EXISTS", "queue:lock"), "the key has expired")
 
     selection = "--db", 0, "--into-db", 2, "--match", "queue:*"
-    assert "1 function libraries, because of" in copy(source, target, *selection, "--merge", meanwhile=meanwhile)
+    assert "1 function library, because of" in copy(source, target, *selection, "--merge", meanwhile=meanwhile)
     copy(source, target, *selection, "--merge")
     assert target.client(db=2).lrange("queue:jobs", 0, -1) == ["new", "old"]
     assert not target.client(db=2).exists("queue:lock", "queue:other", "cache:page")

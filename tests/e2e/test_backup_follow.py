@@ -229,7 +229,7 @@ def test_a_cluster_s_last_write_is_restorable_although_no_periodic_sample_follow
             source.cmd("SET", "filler", "x" * 100_000)
         archive.follow(source).wait_log("the archive has a gap")
     output = archive.run("restore", "--output", world.dir / "dump.rdb", "--until", f"@{then / 1000:.3f}")
-    assert "Wrote 1 keys" in output
+    assert "Wrote 1 key to" in output
 
 
 @pytest.mark.full
@@ -243,7 +243,7 @@ def test_a_stopped_follower_commits_without_waiting_for_a_silent_master(world):
     source.pause()
     follower.send_signal(signal.SIGTERM)
     wait_until(lambda: archive.list()["newest"], "the snapshot is committed")
-    assert "Wrote 1 keys" in archive.run("restore", "--output", world.dir / "dump.rdb")
+    assert "Wrote 1 key to" in archive.run("restore", "--output", world.dir / "dump.rdb")
     assert follower.alive(), "it still waits for the master"
     source.resume()
     assert follower.wait_exit() == 0

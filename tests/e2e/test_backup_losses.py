@@ -41,7 +41,7 @@ def test_accepting_a_loss_leaves_the_archived_writes(world):
     survivor.group("accept-loss")
     archive.wait_current()
     assert "Wrote 2 keys" in dump(archive, *then)
-    assert "Wrote 1 keys" in dump(archive)
+    assert "Wrote 1 key to" in dump(archive)
 
 
 def lagging_pair(world):
@@ -76,7 +76,7 @@ def test_a_discarded_tail_is_named_and_can_be_restored(world):
     assert "Warning" not in dump(archive, *before) and "--with-discarded" in archive.run("list")
     assert "Wrote 2 keys" in dump(archive, *within, "--with-discarded")
     output = dump(archive, *within)
-    assert "Wrote 1 keys" in output
+    assert "Wrote 1 key to" in output
     archive.restore(replica, "--replace", *re.search(r"--until \S+ --with-discarded", output)[0].split())
     assert sorted(replica.cmd("KEYS", "*")) == ["first", "kept", "second"]
 
@@ -121,7 +121,7 @@ def test_an_older_flush_is_not_taken_for_one_that_the_archive_lacks(world):
     assert "lacks any later write" in dump(archive)
     assert "--before-flush=N" in archive.restore(source, "--before-flush", status=1)
     assert source.cmd("DBSIZE") == 0
-    assert "Restored 1 keys" in archive.restore(source, "--before-flush=1")
+    assert "Restored 1 key." in archive.restore(source, "--before-flush=1")
 
 
 @pytest.mark.full
@@ -152,7 +152,7 @@ def test_a_truncated_object_causes_a_new_snapshot(world, directory):
     follower.wait_log("has the wrong size", timeout=RECOVERY)
     wait_until(lambda: len(archive.list()["snapshots"]) == 2, "a new snapshot")
     archive.wait_current()
-    assert "Wrote 1 keys" in dump(archive)
+    assert "Wrote 1 key to" in dump(archive)
     if directory == "log":
         # Only the writer knows a segment's size.
         file.unlink()

@@ -94,7 +94,7 @@ def test_memory_pressure_costs_a_gap_that_every_tool_reports_and_no_key(world):
     repair(s3, archive)
 
     assert first.cmd("DBSIZE") == 3 and "Wrote 3 keys" in restored(world, archive, archive.list()["newest"])
-    assert "Wrote 1 keys" in restored(world, archive, before) and "is in a gap" in restored(world, archive, missed)
+    assert "Wrote 1 key to" in restored(world, archive, before) and "is in a gap" in restored(world, archive, missed)
     assert len(archive.list()["gaps"]) == 1 and "\ngap " in archive.run("list") and "gap" in archive.run("verify")
     assert wait_finding(group, "backup-gap")["level"] == "note"
     wait_until(lambda: [it["code"] for it in findings(first.status())] == ["backup-gap"], "only the note is left")

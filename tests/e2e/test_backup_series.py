@@ -1,6 +1,5 @@
 """One archive through the loss of its writer, of a whole group, and an upgrade."""
 
-import json
 import os
 import shlex
 import signal
@@ -8,12 +7,12 @@ import subprocess
 
 import pytest
 
-from backup_support import RECOVERY, Archive, Follower, Load, address, contents
-from harness import PRODUCT, RELEASES, redoubt_binary, wait_until
+from backup_support import RECOVERY, Archive, Follower
+from harness import PRODUCT, redoubt_binary, wait_until
 from manual import blocks
 from node_support import PASSWORD, found, wait_whole
 from sync_support import redoubt
-from test_backup_follow import BACKLOG, is_whole
+from test_backup_follow import is_whole
 from test_router_databases import one_shard
 
 pytestmark = pytest.mark.redoubt_only
@@ -32,8 +31,8 @@ def test_a_new_source_waits_its_turn_and_keeps_the_old_series(world):
     wait_until(lambda: not own.exists(), "retention has run", RECOVERY)
 
     assert "--series N" in archive.restore(target, status=1)
-    assert "Restored 1 keys" in archive.restore(target, until=last)
-    assert "Skipped 1 keys" in archive.restore(target, "--series", 1)
+    assert "Restored 1 key." in archive.restore(target, until=last)
+    assert "Skipped 1 key that" in archive.restore(target, "--series", 1)
     assert "present one" in archive.run("delete", "--series", 2, "--yes", status=1)
     archive.run("delete", "--series", 1, "--yes")
     archive.wait_current()
@@ -71,7 +70,7 @@ def test_the_recipe_for_a_total_loss(world):
         archive.wait_current()
     assert machines[1].at(machines[1].port, "LLEN", "jobs", login=["shop", "its-secret"]) == 100
     assert first.cmd("ACL", "LIST") == users and first.at(first.port, "CONFIG", "GET", "timeout")[1] == "777"
-    assert "Wrote 1 keys" in archive.run("restore", "--output", world.dir / "new.rdb")
+    assert "Wrote 1 key to" in archive.run("restore", "--output", world.dir / "new.rdb")
 
 
 def test_users_are_those_of_the_moment(world):
@@ -112,34 +111,3 @@ def test_machines_report_a_backup_from_the_start_and_outlast_its_writer(world):
     first.group("switchover")
     archive.wait_current()
     assert is_whole(archive), archive.run("list")
-
-
-@pytest.mark.full
-@pytest.mark.upgrade
-@pytest.mark.skipif(not RELEASES.get("e4ff18d"), reason="needs the binary of release 0.2.0")
-def test_followers_of_0_2_0_share_an_archive_until_it_has_two_series(world):
-    class Released(Follower):
-        def command(self):
-            return [RELEASES["e4ff18d"], "backup", *self.args]
-
-    def released(*words):
-        return subprocess.run([RELEASES["e4ff18d"], "backup", *words], capture_output=True, text=True)
-
-    lines = [BACKLOG, "group-settings yes"]
-    group = world.group([PRODUCT] * 2, [PRODUCT], quorum=1, down_after=10_000, data_lines=lines)
-    source, archive, target = group.data[0], Archive(world), world.server(PRODUCT)
-    load = Load(lambda: [source])
-    for turn, kind in enumerate([Released, Follower] * 2):
-        follower = kind(archive, group.sentinels[0])
-        archive.wait_current()
-        source.cmd("ACL", "SETUSER", f"user{turn}")
-        load.record()
-        archive.wait_current()
-        follower.stop()
-    assert is_whole(archive) and len(json.loads(released("list", archive.location, "--json").stdout)["snapshots"]) == 1
-    released("restore", archive.location, "--to", address(target), "--yes")
-    assert contents([target]) == contents([source])
-    archive.follow(one_shard(world)).stop()
-    follower = Released(archive, source)
-    assert follower.wait_exit() == 1 and "format 2" in follower.log()
-    load.check(archive, [target])

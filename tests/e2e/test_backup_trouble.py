@@ -62,7 +62,7 @@ def test_restarts_of_one_machine_without_a_follower_leave_no_gap(world, end):
         group.settle()
         machine.cmd("SET", number, 1)
     assert "Taking a snapshot" not in archive.follow(machine).log()
-    assert "Wrote 1 keys" in restored(world, archive, before)
+    assert "Wrote 1 key to" in restored(world, archive, before)
     assert "Wrote 4 keys" in restored(world, archive, archive.list()["newest"])
 
 
@@ -83,7 +83,7 @@ def test_a_new_master_and_a_restart_of_all_without_a_follower_leave_a_gap_that_i
     group.start()
     archive.follow(seed)
     assert "is in a gap" in restored(world, archive, missed)
-    assert "Wrote 1 keys" in restored(world, archive, before)
+    assert "Wrote 1 key to" in restored(world, archive, before)
     assert "Wrote 2 keys" in restored(world, archive, archive.list()["newest"])
 
 
@@ -102,7 +102,7 @@ def test_one_machine_that_grows_and_is_replaced_without_a_follower_keeps_its_ser
     master.cmd("SET", "second", 1)
     archive.follow(SimpleNamespace(ip=master.ip, port=master.sentinel_port))
     assert [series["number"] for series in archive.list()["series"]] == [1]
-    assert "Wrote 1 keys" in restored(world, archive, before)
+    assert "Wrote 1 key to" in restored(world, archive, before)
     assert "Wrote 2 keys" in restored(world, archive, archive.list()["newest"])
 
 
@@ -131,7 +131,7 @@ def test_the_point_before_a_possible_loss_stays_until_it_is_confirmed(world):
     archive.wait_current()
     # Several times as long as points are kept.
     time.sleep(30)
-    assert "Wrote 1 keys" in restored(world, archive, last)
+    assert "Wrote 1 key to" in restored(world, archive, last)
     group.run("confirm-loss")
     wait_until(lambda: "Wrote" not in restored(world, archive, last), "the point expires", RECOVERY, 1)
 
@@ -179,4 +179,4 @@ def test_a_stopping_machine_waits_for_a_slow_store_and_warns_of_a_stuck_one(worl
     machine.stop()
     has_stopped.set()
     assert ("could not finish its last write" in machine.log()) == is_stuck
-    assert is_stuck or "Wrote 1 keys" in archive.run("restore", "--output", world.dir / "out")
+    assert is_stuck or "Wrote 1 key to" in archive.run("restore", "--output", world.dir / "out")

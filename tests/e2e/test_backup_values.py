@@ -121,7 +121,7 @@ def test_db_chooses_its_own_flush_and_an_empty_selection_says_so(world):
     archive.restore(source, "--before-flush", "--db", 1)
     assert set(contents([source], (0, 1))) == {(1, b"job")}
     output = archive.restore(source, "--before-flush", "--match", "absent")
-    assert "selection is empty" in output and "1 keys in database 0" in output
+    assert "selection is empty" in output and "1 key in database 0" in output
 
 
 @pytest.mark.parametrize("pins", [False, True])
@@ -153,10 +153,9 @@ def test_databases_move_into_a_cluster_and_back(world, pins):
     assert b"{redoubt-db1}jobs" in (world.dir / "stored.rdb").read_bytes()
 
 
-def test_an_import_warns_of_merged_databases_and_dropped_functions(world):
+def test_an_import_warns_of_dropped_functions(world):
     source = world.server(PRODUCT)
     words = ["cli", "--cluster", "import", address(one_shard(world)), "--cluster-from", address(source)]
     assert "Warning" not in redoubt(*words).stderr
     source.cmd("FUNCTION", "LOAD", library("kept", "f"))
-    warnings = redoubt(*words, "--cluster-db", "1").stderr
-    assert "database 1 is merged" in warnings and "functions are not imported" in warnings
+    assert "functions are not imported" in redoubt(*words).stderr

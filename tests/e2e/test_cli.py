@@ -1,4 +1,7 @@
-"""`redoubt cli` and `redoubt benchmark` beside redis-cli and redis-benchmark: the same server, arguments and input."""
+"""`redoubt cli` and `redoubt benchmark` beside redis-cli and redis-benchmark: the same server, arguments and input.
+
+The forms of each kind of reply are compared in crates/cli/tests/tools/shell.rs.
+"""
 
 import json
 import os
@@ -56,19 +59,6 @@ hset h f v
     assert run(words, port=port, stdin=lines)[0] == 0
 
 
-FORMS = [[], ["--no-raw"], ["--csv"], ["--json"], ["--quoted-json"], ["-3"], ["-3", "--no-raw"], ["--json", "-2"]]
-COMMANDS = [
-    ["get", "a"], ["get", "b"], ["get", "none"], ["lrange", "l", "0", "-1"], ["hgetall", "h"], ["smembers", "s"],
-    ["zrange", "z", "0", "-1", "withscores"], ["incr", "c d"], ["incr", "a"], ["nosuch", "x"], ["exists", "a"],
-]
-
-
-@pytest.mark.parametrize("form", FORMS, ids=" ".join)
-def test_forms_of_output(same, form):
-    for command in COMMANDS:
-        same(*form, *command)
-
-
 def test_options(same):
     same("-e", "incr", "a")
     assert same("-e", "nosuch")[0] == 1
@@ -85,9 +75,6 @@ def test_options(same):
     same("-a", "wrong", "ping")
     same("ping", env={"REDISCLI_AUTH": "wrong"})
     same("-c", "get", "a")
-    same("--no-such-option")
-    assert same("-x", "-X", "TAG", "set", "a", "TAG")[0] == 1
-    same("--show-pushes", "x", "ping")
     same("-u", "http://localhost", "ping")
 
 

@@ -165,7 +165,8 @@ def test_channels_cost_a_client_no_further_descriptor(world):
 
 
 def test_a_master_that_has_paused_for_a_handover_counts_no_clients(world):
-    machines = Group(world, "shards", *CALM, "--sync-ack-timeout", 30_000).start().machines
+    patient = "--sync-ack-timeout", 30_000, "--skip-slow-replicas", "no"
+    machines = Group(world, "shards", *CALM, *patient).start().machines
     successor, _, master = sorted(machines, key=lambda it: it.at(it.data_port, "ROLE")[0] == "master")
     # A login waits for the members, so all connections are opened first.
     router, admin = master.connect(master.data_port), successor.connect(successor.data_port)

@@ -220,16 +220,15 @@ def test_a_slot_import_uses_the_source_address_and_the_announced_port(world):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("other", ["redis", pytest.param("2eb4707", marks=pytest.mark.upgrade)])
 @pytest.mark.parametrize("role", ["master", "voters", "replica"])
-def test_a_silent_master_is_replaced_in_a_mixed_cluster(world, other, role):
-    kinds = [other if role == one else PRODUCT for one in ("master", "voters", "voters", "replica")]
+def test_a_silent_master_is_replaced_in_a_mixed_cluster(world, role):
+    kinds = ["redis" if role == one else PRODUCT for one in ("master", "voters", "voters", "replica")]
     master, _, _, replica = nodes = three_masters_and_a_replica(world, kinds=kinds)
     master.pause()
     wait_serves(replica)
     master.kill9()
     # The other program reads its nodes.conf.
-    master.kind = PRODUCT if role == "master" else other
+    master.kind = PRODUCT if role == "master" else "redis"
     master.start()
     master.wait_replica_of(replica)
     wait_whole(nodes)

@@ -4,10 +4,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import PRODUCT, RELEASES, wait_until
+from harness import PRODUCT, wait_until
 from router_support import Router, open_slot, pipeline
 from sync_support import SYNC, redoubt, replication
-from test_cluster import address, build, member, members, node_id, wait_whole
+from test_cluster import address, member, members, node_id, wait_whole
 from test_slot_move_edges import KEYS, SLOT, hurry, move, pair, slow_move
 from test_slot_moves import value_of, wait_over
 from test_sync_cluster import STEADY, manage
@@ -136,18 +136,3 @@ def test_the_router_is_right_throughout_a_reshard(world, mode, slots):
                 expect_keys(connection, keys)
             assert pipeline(connection, "FLUSHDB", "DBSIZE") == [b"OK", 0]
         reshard.result()
-
-
-@pytest.mark.full
-@pytest.mark.upgrade
-@pytest.mark.skipif(not all(RELEASES.values()), reason="needs the releases: cargo xtask test --full --only upgrade")
-@pytest.mark.parametrize("kind", RELEASES)
-def test_a_released_node_gives_slots_and_is_counted(world, kind):
-    source, target = member(world, kind, STEADY), member(world, PRODUCT, STEADY, "maxmemory 1gb", "availability-zone a")
-    build([source, target], [])
-    connection = Router(world, "--cluster", address(target)).raw()
-    connection.command("MSET", "a", 1, "b", 1, "c", 1)
-    expect_keys(connection, "abc")
-    wait_over(target, move(target), "completed")
-    wait_until(lambda: source.cmd("DBSIZE") == 1, "the source has deleted the slot")
-    assert pipeline(connection, "GET b", "FLUSHDB", "DBSIZE") == [b"1", b"OK", 0]

@@ -244,13 +244,11 @@ def slots(node):
     return found
 
 
-def test_import_from_several_databases(cluster):
+def test_import(cluster):
     source = cluster.world.server("redis", name="source")
-    for db, key, value in [(0, "a", "plain"), (0, "b", "plain"), (1, "a", "one"), (2, "x", "two")]:
+    for db, key, value in [(0, "a", "plain"), (0, "b", "plain"), (1, "a", "one")]:
         client = source.client(db=db)
         client.set(key, value)
-    source.client(db=1).rpush("list", *range(500))
-    source.client(db=2).expire("x", 1000)
     from_source = ["import", cluster.entry, "--cluster-from", address(source)]
 
     # As redis-cli does it: database 0, keys as they are.
@@ -261,16 +259,8 @@ def test_import_from_several_databases(cluster):
     assert code == 1 and "BUSYKEY" in out
     cluster.good(*from_source, "--cluster-replace")
     assert source.cmd("DBSIZE") == 0
-
-    prefixed = ["--cluster-db", "1:one:", "--cluster-db", "2:{two}:"]
-    cluster.good(*from_source, "--cluster-copy", *prefixed)
-    # A second time it finds the same.
-    cluster.good(*from_source, *prefixed)
-    assert source.info("keyspace") == {}
-    tool = [redoubt_binary(), "cli", "-c", "-p", cluster.nodes[0].port]
-    code, out, _ = run(tool, "get a\nget one:a\nllen one:list\nget {two}:x\nttl {two}:x\n")
-    answers = [line for line in out.splitlines() if not line.startswith("->")]
-    assert answers[:4] == ["plain", "one", "500", "two"] and 900 < int(answers[4]) <= 1000
+    assert list(source.info("keyspace")) == ["db1"]
+    assert run([redoubt_binary(), "cli", "-c", "-p", cluster.nodes[0].port, "get", "a"])[1].strip() == "plain"
 
 
 @pytest.mark.full

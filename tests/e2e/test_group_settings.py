@@ -7,7 +7,7 @@ import pytest
 import redis
 
 from backup_support import Archive
-from harness import PRODUCT, RELEASES, same_data, wait_until
+from harness import PRODUCT, same_data, wait_until
 from router_support import Router
 from sync_support import kill_all, others, redoubt, start_all, sync_group, wait_healthy
 from test_cluster import address, build, members
@@ -122,12 +122,8 @@ def test_a_change_during_a_full_sync_and_a_chain(world):
     assert stat.S_IMODE((replica.dir / "dump.rdb").stat().st_mode) == 0o600
 
 
-@pytest.mark.parametrize("kind", [
-    "redis", PRODUCT, pytest.param("65ccdb6", marks=[pytest.mark.full, pytest.mark.upgrade]),
-])
+@pytest.mark.parametrize("kind", ["redis", PRODUCT])
 def test_other_servers_ignore_the_settings(world, kind):
-    if kind in RELEASES and not RELEASES[kind]:
-        pytest.skip("the release's binary is not built")
     master = world.server(PRODUCT, ON)
     master.cmd(*SHOP)
     other = follower(world, master, kind=kind)

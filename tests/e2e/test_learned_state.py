@@ -3,8 +3,8 @@
 import pytest
 from redis.crc import key_slot
 
-from harness import RELEASES, wait_until
-from node_support import SETTLE, found, master_of, plan, wait_whole
+from harness import wait_until
+from node_support import SETTLE, found, master_of, wait_whole
 from router_support import TAG, Router, pipeline
 from sync_support import kill_all, others, owner_of, replication, sync_cluster, wait_in_sync
 from test_cluster import address
@@ -53,9 +53,8 @@ def switch_over(machines):
     wait_until(lambda: master_of(machines) is not old, "another machine is the master", SETTLE)
     for walk in walks:
         walk.finish(pool[1])
-    for machine, connection in zip(machines, pool, strict=False):
-        if machine.kind not in RELEASES:
-            assert pipeline(connection, "SET after 1", "WAIT 2 0") == [b"OK", 2]
+    for connection in pool[:-1]:
+        assert pipeline(connection, "SET after 1", "WAIT 2 0") == [b"OK", 2]
     return pool[-1]
 
 
@@ -64,22 +63,6 @@ def test_walks_and_waits_outlast_a_switchover(world):
     earlier = machines[0].cmd("CLIENT", "ID")
     assert pipeline(switch_over(machines), "WAITAOF 1 2 0", "WAIT 2 0") == [[1, 2], 2]
     assert abs(machines[0].cmd("CLIENT", "ID") - earlier) > 100, "an ID from the old master may name a stranger"
-
-
-@pytest.mark.full
-@pytest.mark.upgrade
-@pytest.mark.skipif(not RELEASES["e4ff18d"], reason="it needs the released binary")
-def test_they_outlast_switchovers_to_and_from_an_older_release(world):
-    machines = plan(world)
-    machines[2].kind = "e4ff18d"
-    for machine, priority in zip(machines, [2, 3, 1], strict=True):
-        machine.args = ["--replica-priority", priority]
-        machine.start()
-    masters = [master_of(machines)]
-    for _ in range(2):
-        switch_over(machines)
-        masters.append(master_of(machines))
-    assert [master is machines[2] for master in masters] in ([False, True, False], [True, False, True])
 
 
 @pytest.mark.full

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from harness import PRODUCT, RELEASES
+from harness import PRODUCT, RELEASE, RELEASES
 from lifetime.life import SHAPES, Life
 from lifetime.plan import ACTIONS, Step
 from lifetime.runner import live, parse_plan, random_plan
@@ -19,7 +19,6 @@ QUICK_PLANS = {
     "shards": f"found:tls=no:shards=1, acl, kill:target=master:{AT_ONCE}",
     "move": "found:tls=no, restart_source:empty=1, lose_source:restarts=1",
 }
-LAST_RELEASE = list(RELEASES)[-1]
 
 
 def listed(variable, default=""):
@@ -60,11 +59,11 @@ def test_a_long_life(world, shape, seed):
 @pytest.mark.full
 @pytest.mark.upgrade
 @pytest.mark.root
-@pytest.mark.skipif(not RELEASES[LAST_RELEASE], reason="needs the releases: cargo xtask test --full --only upgrade")
+@pytest.mark.skipif(not RELEASES[RELEASE], reason="needs the release: cargo xtask test --full --only upgrade")
 def test_an_upgraded_life(world, shape, seed):
     if shape == "move":
         pytest.skip("the last release does not survive the faults of a move")
-    live_long(world, shape, seed, LAST_RELEASE, steps=15)
+    live_long(world, shape, seed, RELEASE, steps=15)
 
 
 def test_a_printed_step_makes_the_same_choices_with_any_seed():

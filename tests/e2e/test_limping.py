@@ -31,9 +31,9 @@ def test_a_limping_master_is_named_and_then_left_behind_until_it_is_needed(world
     group.settle()
 
 
-@pytest.mark.parametrize("setting", [("sync-ack-timeout", 5000), ("sync-min-copies", 3)])
-def test_a_setting_keeps_a_limping_replica_in_the_set(world, setting):
-    group = Group(world, "three").start()
+@pytest.mark.parametrize(("skips", "setting"), [("no", ("sync-ack-timeout", 5000)), ("yes", ("sync-min-copies", 3))])
+def test_a_setting_keeps_a_limping_replica_in_the_set(world, skips, setting):
+    group = Group(world, "three", "--skip-slow-replicas", skips).start()
     master, slow, _ = group.machines = group.members()
     assert master.cmd("CONFIG", "SET", *setting) == "OK"
     with limping(slow):

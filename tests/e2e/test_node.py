@@ -15,7 +15,9 @@ from redis.sentinel import Sentinel
 
 from backup_support import Archive
 from harness import PATIENCE, Raw, RespError, encode, free_port, redoubt_binary, wait_until
-from node_support import ENVIRONMENT, PASSWORD, SETTLE, Jobs, Machine, found, group, master_of, plan, wait_whole
+from node_support import (
+    ENVIRONMENT, PASSWORD, SETTLE, Jobs, Machine, found, group, master_of, plan, remarks, wait_whole,
+)
 from sync_support import others, redoubt
 from test_tls import certs  # noqa: F401
 from test_up import Up
@@ -50,7 +52,7 @@ def test_a_group_keeps_its_data_users_and_settings_through_a_crash_and_a_lost_di
 
     old.wipe()
     old.start()
-    assert "was replaced" in " ".join(wait_whole(machines)["notes"])
+    assert "was replaced" in remarks(wait_whole(machines))
     wait_logins(machines, ACCEPTED, "shop", "shop-secret")
     assert old.at(old.data_port, "CONFIG", "GET", "maxmemory")[1] == str(100 << 20)
     sentinels = Sentinel([(machine.ip, machine.sentinel_port) for machine in machines], socket_timeout=PATIENCE)

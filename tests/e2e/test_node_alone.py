@@ -8,7 +8,7 @@ from redis.retry import Retry
 
 from backup_support import Archive
 from harness import free_port, wait_until
-from node_support import PASSWORD, SETTLE, Jobs, Machine, group, wait_whole
+from node_support import PASSWORD, SETTLE, Jobs, Machine, group, remarks, wait_whole
 from web import Api, scrape, value
 
 pytestmark = pytest.mark.redoubt_only
@@ -31,7 +31,7 @@ def join(machines, **options):
     machines.append(Machine(machines[0].world, **options))
     machines[-1].peers = machines[:1]
     machines[-1].start()
-    return " ".join(wait_whole(machines)["notes"])
+    return remarks(wait_whole(machines))
 
 
 @pytest.mark.parametrize("is_routed", [False, pytest.param(True, marks=[pytest.mark.full, pytest.mark.root])])

@@ -8,7 +8,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from harness import NEWER, encode, free_port, wait_until
-from node_support import PASSWORD, SETTLE, Machine, master_of, plan, wait_whole
+from node_support import PASSWORD, SETTLE, Machine, master_of, plan, remarks, wait_whole
 from programs import Aside
 from test_router_libraries import finish, wait_rounds
 from test_tls import certs  # noqa: F401
@@ -30,7 +30,7 @@ def address(server):
 
 def wait_note(machine, words):
     def check():
-        notes = " ".join(machine.status()["notes"])
+        notes = remarks(machine.status())
         if words not in notes:
             raise OSError(notes)
         return notes

@@ -8,8 +8,8 @@ import time
 import pytest
 import redis
 
-from harness import PRODUCT, RELEASES, free_port, redoubt_binary, wait_until
-from node_support import ENVIRONMENT, PASSWORD, SETTLE, Machine, master_of, plan, wait_whole
+from harness import free_port, redoubt_binary, wait_until
+from node_support import ENVIRONMENT, PASSWORD, SETTLE, Machine, master_of, wait_whole
 from test_node_from import address, follow, single, source, wait_note
 from test_tls import certs  # noqa: F401
 
@@ -39,11 +39,10 @@ def write(old, machines, key):
         wait_until(lambda: it.at(it.data_port, "GET", key) == "1", f"{it.name} has {key}", SETTLE)
 
 
-@pytest.mark.parametrize(("hides", "exists"), [("yes", 0), ("no", 1)])
-def test_scripts_of_the_source_can_be_hidden(world, hides, exists):
+def test_scripts_of_the_source_are_hidden(world):
     old = source(world)
-    [machine] = follow(world, address(old), "--from-hide-scripts", hides, count=1)
-    assert machine.at(machine.port, "SCRIPT", "EXISTS", old.cmd("SCRIPT", "LOAD", "return 1")) == [exists]
+    [machine] = follow(world, address(old), count=1)
+    assert machine.at(machine.port, "SCRIPT", "EXISTS", old.cmd("SCRIPT", "LOAD", "return 1")) == [0]
 
 
 def test_the_status_warns_of_oom_after_the_cutover(world):
@@ -136,25 +135,6 @@ def test_logins_are_the_same_before_and_after_the_cutover(world, password):
         assert replies == ["NOAUTH", "WRONGPASS", "OK", "OK", "OK", "OK"]
         assert machine.client(protocol=3).get("k") == "1" and held.command("INCR", "n") == count
         machine.group("cutover", "--yes")
-
-
-@FULL
-@pytest.mark.upgrade
-@pytest.mark.skipif(not RELEASES["d7ef6f0"], reason="needs the releases: cargo xtask test --full --only upgrade")
-def test_a_move_that_the_last_release_began_keeps_its_loopback_access(world):
-    machines = plan(world, "--from", address(source(world, password=None)))
-    for machine in machines:
-        machine.kind = "d7ef6f0"
-        machine.start()
-    for count, machine in enumerate(machines, 1):
-        wait_note(machine, "Every machine has the data")
-        machine.stop()
-        machine.kind = PRODUCT
-        wait_note(machine.start(), "Every machine has the data")
-        assert machine.at(machine.port, "INCR", "n", login=[]) == count
-    wait_note(machine, "an older release began this move")
-    machine.group("cutover", "--yes")
-    assert machine.cmd("GET", "n") == "3"
 
 
 @FULL

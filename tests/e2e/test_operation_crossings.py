@@ -1,9 +1,9 @@
-"""`redoubt group` beside a full disk, an absent machine, many functions, other overlaps and release 0.3.0."""
+"""`redoubt group` beside a full disk, an absent machine, many functions and other overlaps."""
 
 import pytest
 
 from group_shapes import Group
-from harness import RELEASES, RespError, wait_until
+from harness import RespError, wait_until
 from node_support import PASSWORD, SETTLE
 from sync_support import kill_all
 
@@ -47,18 +47,6 @@ def test_passwords_change_with_a_machine_away_and_all_the_functions_that_fit(wor
     away.start()
     group.settle()
     assert "PONG" not in away.logins("late", "old")
-
-
-@both_shapes
-@pytest.mark.upgrade
-@pytest.mark.skipif(not RELEASES["d7ef6f0"], reason="needs the binary of release 0.3.0")
-def test_a_master_of_0_3_0_ends_every_overlap(world, shape):
-    group = Group(world, shape)
-    for machine in group.machines[:2]:
-        machine.kind = "d7ef6f0"
-    group.start().run("switchover", "--to", group.machines[0].address)
-    group.settle()
-    check_overlaps(group)
 
 
 def test_an_old_password_expires_although_another_shard_is_blocked(world):

@@ -43,7 +43,7 @@ def check_metrics(shell, script):
 
 def undo_flushall(shell, script):
     said = shell.run(script, "y\n").splitlines()
-    assert said[:2] == ["OK", "OK"] and said[-2:] == ["Restored 1 keys.", "hello"], said
+    assert said[:2] == ["OK", "OK"] and said[-2:] == ["Restored 1 key.", "hello"], said
 
 
 def start_tour(world, page, heading):

@@ -1,12 +1,13 @@
-"""`helm upgrade --reuse-values` renders the new templates with a release's values, and none of the new defaults."""
+"""`helm upgrade --reuse-values` renders the new templates with the last release's values, and no new defaults."""
 
 import shutil
 
 import pytest
 import yaml
 
+from harness import RELEASE
 from kubernetes import CHART, chart, helm, render
-from stored import FIXTURES, releases_with
+from stored import FIXTURES
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -17,10 +18,9 @@ pytestmark = pytest.mark.redoubt_only
     "backup.to=s3://bucket/shop,backup.resources.requests.cpu=1,backup.resources.requests.memory=1Gi,rolloutGuard=true",
     "topology=node,replicationMode=sync,downAfterMs=1000",
 ])
-@pytest.mark.parametrize("release", releases_with("chart"))
-def test_a_releases_values_give_the_same_manifests(tmp_path, release, values):
+def test_the_last_releases_values_give_the_same_manifests(tmp_path, values):
     copy = shutil.copytree(CHART, tmp_path / "redoubt")
-    shutil.copy(FIXTURES / release / "chart" / "values.yaml", copy)
+    shutil.copy(FIXTURES / RELEASE / "chart" / "values.yaml", copy)
     done = helm("template", "redoubt", "--namespace=shop", copy, *chart(values, "auth.password=x")[1:])
     assert done.returncode == 0, done.stderr
     assert [item for item in yaml.safe_load_all(done.stdout) if item] == render(values, "auth.password=x")

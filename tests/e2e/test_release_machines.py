@@ -1,12 +1,14 @@
 """Machines' directories, group settings, console history and archives of the releases since 0.2.0."""
 
 import json
+import socketserver
+import threading
 
 import pytest
 
 from backup_support import Archive
-from harness import PRODUCT, wait_until
-from node_support import PASSWORD, master_of
+from harness import PRODUCT, RELEASE, ROOT, wait_until
+from node_support import PASSWORD, Machine, group, master_of
 from stored import FIXTURES, Node, contents, machines_at, pairs, releases_with, thaw
 from sync_support import replication
 from test_node import ACCEPTED, REFUSED, wait_logins
@@ -50,19 +52,41 @@ def test_machines_resume_with_their_data_settings_and_history(world, stored, nam
             assert machine.stop() == 0
 
 
-@pytest.mark.parametrize("release", ["e4ff18d", "d7ef6f0", "055e45c"])
-def test_a_stored_group_keeps_its_timeout_until_it_is_given_auto(world, release):
+@pytest.mark.parametrize("release", releases_with("machines-stopped"))
+def test_a_stored_group_gets_the_default_timeout_unless_one_is_set(world, release):
     [facts] = thaw(world, FIXTURES / release / "machines-stopped")
     machines = machines_at(world, facts["first_port"])
-    for timeouts, is_auto in ([], False), (["--down-after-milliseconds", "auto"], True):
+    for timeouts, expected in ([], "500"), (["--down-after-milliseconds", 1000], "1000"):
         for machine in machines:
             machine.timeouts = timeouts
             machine.start()
         master = master_of(machines)
         shown = pairs(master.at(master.sentinel_port, "SENTINEL", "MASTER", "mymaster"))["down-after-milliseconds"]
-        assert shown == ("500" if is_auto else "1000")
+        assert shown == expected
         for machine in machines:
             assert machine.stop() == 0
+
+
+def test_a_running_machine_before_0_5_0_is_refused(world):
+    card = json.loads((ROOT / "tests" / "cards" / RELEASE / "unfounded.card.json").read_text())
+    del card["me"]["has_module_types"]
+    reply = json.dumps(card).encode()
+
+    class OlderMachine(socketserver.StreamRequestHandler):
+        def handle(self):
+            while header := self.rfile.readline():
+                words = [self.rfile.read(int(self.rfile.readline()[1:]) + 2) for _ in range(int(header[1:]))]
+                self.wfile.write(b"$%d\r\n%s\r\n" % (len(reply), reply) if b"GROUP\r\n" in words else b"+OK\r\n")
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), OlderMachine) as older:
+        older.daemon_threads = True
+        threading.Thread(target=older.serve_forever, daemon=True).start()
+        address = f"127.0.0.1:{older.server_address[1]}"
+        machine = Machine(world)
+        machine.peers = [address]
+        assert f"The machine at {address} runs a release older than 0.5.0" in machine.start().fails()
+        assert "runs a release older than 0.5.0" in group("status", "--host", address, code=None)
+        older.shutdown()
 
 
 def test_group_settings(stored):

@@ -1,6 +1,6 @@
-"""Rolling upgrades from each release, node by node and under writes: no acknowledged write is lost.
+"""Rolling upgrades from the last release, node by node and under writes: no acknowledged write is lost.
 
-`cargo xtask test --full --only upgrade` builds the releases and runs these.
+`cargo xtask test --full --only upgrade` builds that release and runs these.
 """
 
 import itertools
@@ -12,7 +12,7 @@ from redis.exceptions import RedisClusterException, RedisError
 from redis.retry import Retry
 
 from backup_support import Archive
-from harness import PATIENCE, PRODUCT, RELEASES, Writer, fill_with_everything, same_data, wait_until
+from harness import PATIENCE, PRODUCT, RELEASE, RELEASES, Writer, fill_with_everything, same_data, wait_until
 from node_support import Jobs, master_of, plan
 from shards_support import Shards
 from stored import contents
@@ -25,14 +25,8 @@ pytestmark = [
     pytest.mark.full,
     pytest.mark.upgrade,
     pytest.mark.redoubt_only,
+    pytest.mark.skipif(not RELEASES[RELEASE], reason="needs the release: cargo xtask test --full --only upgrade"),
 ]
-WITH_SYNC, WITH_MACHINES, WITH_SHARDS = (list(RELEASES)[first:] for first in (1, 2, 3))
-
-
-@pytest.fixture(autouse=True)
-def _needs_binary(release):
-    if not RELEASES[release]:
-        pytest.skip("needs the releases: cargo xtask test --full --only upgrade")
 
 
 def stop(node):
@@ -50,10 +44,9 @@ def assert_no_full_resync(marks):
 
 @pytest.mark.parametrize("persistence", ["appendonly yes", "save 3600 1"], ids=["aof", "rdb"])
 @pytest.mark.parametrize("sentinels_first", [True, False], ids=["sentinels-first", "data-first"])
-@pytest.mark.parametrize("release", RELEASES)
-def test_sentinel_group(world, release, persistence, sentinels_first):
+def test_sentinel_group(world, persistence, sentinels_first):
     lines = [persistence, "repl-backlog-size 64mb"]
-    group = world.group([release] * 3, [release] * 3, down_after=60_000, password="secret", data_lines=lines)
+    group = world.group([RELEASE] * 3, [RELEASE] * 3, down_after=60_000, password="secret", data_lines=lines)
     first, *replicas = group.data
     fill_with_everything(first.client())
     same_data(*group.data)
@@ -114,9 +107,8 @@ class ClusterWriter(threading.Thread):
         self.join(PATIENCE)
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_cluster(world, release):
-    nodes = members(world, *[release] * 6, lines=["appendonly yes", "cluster-node-timeout 15000"])
+def test_cluster(world):
+    nodes = members(world, *[RELEASE] * 6, lines=["appendonly yes", "cluster-node-timeout 15000"])
     masters, replicas = nodes[:3], nodes[3:]
     build(masters, replicas)
     ids, marks = [node_id(node) for node in nodes], {node: node.log_mark() for node in nodes}
@@ -148,9 +140,8 @@ def assert_no_loss_was_announced(nodes):
 
 @pytest.mark.parametrize("persistence", ["appendonly yes", "save ''"], ids=["aof", "memory"])
 @pytest.mark.parametrize("sentinels_first", [True, False], ids=["sentinels-first", "data-first"])
-@pytest.mark.parametrize("release", WITH_SYNC)
-def test_sync_group(world, release, persistence, sentinels_first):
-    group = world.group([release] * 3, [release] * 3, down_after=15_000, data_lines=[SYNC, persistence])
+def test_sync_group(world, persistence, sentinels_first):
+    group = world.group([RELEASE] * 3, [RELEASE] * 3, down_after=15_000, data_lines=[SYNC, persistence])
     first = wait_healthy(group)
     replicas, ledger = others(group.data, first), Ledger.on_group(group)
 
@@ -168,9 +159,8 @@ def test_sync_group(world, release, persistence, sentinels_first):
     assert_no_loss_was_announced(others(group.data, crashed))
 
 
-@pytest.mark.parametrize("release", WITH_SYNC)
-def test_sync_cluster(world, release):
-    nodes = members(world, *[release] * 6, lines=[SYNC, "appendonly yes", "cluster-node-timeout 15000"])
+def test_sync_cluster(world):
+    nodes = members(world, *[RELEASE] * 6, lines=[SYNC, "appendonly yes", "cluster-node-timeout 15000"])
     build(nodes[:3], nodes[3:])
     wait_in_sync(nodes, 3)
     ledger = Ledger.on_cluster(nodes)
@@ -191,21 +181,13 @@ def test_sync_cluster(world, release):
     assert_no_loss_was_announced(others(nodes, crashed))
 
 
-@pytest.mark.parametrize("release", WITH_SYNC)
-def test_sync_mode_is_switched_on_with_older_sentinels(world, release):
-    group = world.group([PRODUCT] * 2, [release] * 3, down_after=15_000)
-    group.data[0].cmd("CONFIG", "SET", "replication-mode", "sync")
-    assert wait_healthy(group) is group.data[0]
-
-
 @pytest.mark.parametrize("master_first", [True, False], ids=["master-first", "master-last"])
-@pytest.mark.parametrize("release", WITH_MACHINES)
-def test_machines(world, release, master_first):
+def test_machines(world, master_first):
     """Each mix of versions changes a user. With `master_first` it also has a master of each version."""
     archive = Archive(world)
     machines = plan(world, "--backup-to", archive.location)
     for machine in machines:
-        machine.kind = release
+        machine.kind = RELEASE
         machine.start()
     first = master_of(machines)
     first.cmd("CONFIG", "SET", "maxmemory", "200mb")
@@ -221,6 +203,9 @@ def test_machines(world, release, master_first):
         if master_of(machines) is not machine and master_first:
             machine.group("switchover", "--to", machine.address)
             assert master_of(machines) is machine
+        # The last release refuses these beside a peer that it takes for an older one.
+        assert all(it.cmd("JSON.SET", "document", "$", number) == "OK" for it in machines)
+        machine.cmd("DEL", "document")
         machine.cmd("ACL", "SETUSER", "shop", "resetpass", f">secret-{number}")
         wait_logins(machines, ACCEPTED, "shop", f"secret-{number}")
         wait_logins(machines, REFUSED, "shop", f"secret-{number - 1}")
@@ -240,14 +225,13 @@ def test_machines(world, release, master_first):
     assert_no_loss_was_announced(others(machines, crashed))
 
 
-@pytest.mark.parametrize("release", WITH_SHARDS)
-def test_shards(world, release):
+def test_shards(world):
     """The first shard gets a new master over old replicas, and the second keeps an old master over new replicas."""
     archive = Archive(world)
     shards = Shards(world, 2, "--spread", 2, "--backup-to", archive.location, count=7)
     machines = shards.machines
     for machine in machines:
-        machine.kind = release
+        machine.kind = RELEASE
     first, second, [spare] = (shards.start().members(1), shards.members(2), shards.members(None))
     keys = {f"key:{number}": str(number) for number in range(100)}
     shards.client(2).mset(keys)

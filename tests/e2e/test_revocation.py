@@ -11,14 +11,13 @@ import pytest
 
 from backup_support import Archive
 from harness import PATIENCE, PRODUCT, Raw, encode, redoubt_binary, same_data, wait_until
-from node_support import PASSWORD, SETTLE, Machine, found, group, master_of, plan, wait_whole
+from node_support import PASSWORD, SETTLE, Machine, found, group, master_of, wait_whole
 from sync_support import others
 from test_group_settings import ON, SHOP, follower
 from test_node import ACCEPTED, REFUSED, wait_logins
 from test_router_replay import Site
 
 pytestmark = pytest.mark.redoubt_only
-OLDER = os.environ.get("REDOUBT_RELEASE_BIN_E4FF18D")
 
 
 def own_login(machine):
@@ -162,27 +161,6 @@ def test_the_end_of_an_overlap_renews_again_and_the_backup_goes_on(world):
         return len(renewal["former"]) == 2 and renewal["phase"] == "Idle"
     wait_until(lambda: all(map(has_renewed_twice, machines)), "the second renewal", SETTLE, 0.2)
     archive.wait_current()
-
-
-@pytest.mark.full
-@pytest.mark.upgrade
-@pytest.mark.skipif(not OLDER, reason="needs the releases: cargo xtask test --full --only upgrade")
-def test_a_renewal_waits_for_the_upgrade_of_the_last_machine(world):
-    machines = plan(world)
-    last = machines[2]
-    last.command = lambda: [OLDER, *Machine.command(last)[1:]]
-    wait_whole([machine.start() for machine in machines])
-    old = [own_login(machine) for machine in machines]
-    assert "until these are upgraded" in change_password(machines)
-    machines[1].stop()
-    machines[1].start()
-    wait_whole(machines)
-    last.stop()
-    del last.command
-    last.start()
-    wait_whole(machines)
-    for login in old:
-        wait_logins(machines, REFUSED, *login)
 
 
 @pytest.mark.full

@@ -8,10 +8,8 @@ import socket
 import pytest
 
 from group_shapes import Group
-from harness import PRODUCT, RELEASES, encode
+from harness import encode
 from node_support import PASSWORD, SETTLE
-from router_support import Router
-from test_cluster import build, members
 from test_node_from import address, follow, source
 
 pytestmark = pytest.mark.redoubt_only
@@ -166,29 +164,3 @@ def test_a_restricted_user_still_walks_and_flushes_its_own_databases(world):
         tool.command("HELLO", 2, "AUTH", "app", "word", "SETNAME", "redoubt-stored-names")
         assert sorted(tool.command("KEYS", "*")) == [b"key0", b"{redoubt-db1}key1"] and tool.command("DBSIZE") == 2
     assert_own_databases_only(master)
-
-
-@pytest.mark.full
-@pytest.mark.upgrade
-@pytest.mark.parametrize(("release", "has_shards"), [
-    *((it, False) for it in list(RELEASES)[1:]), ("d7ef6f0", True), ("055e45c", True),
-])
-def test_a_restricted_user_walks_and_flushes_behind_every_released_router(world, release, has_shards):
-    if not RELEASES[release]:
-        pytest.skip("needs the releases: cargo xtask test --full --only upgrade")
-
-    class Released(Router):
-        def command(self):
-            return [RELEASES[release], *super().command()[1:]]
-
-    if has_shards:
-        master = Group(world, "shards", "--spread", 0).start().members()[0]
-        seed = f"{master.ip}:{master.data_port}"
-        router = Released(world, "--cluster", seed, "--spread", 0, REDOUBT_ROUTER_PASSWORD=PASSWORD)
-        router.password = PASSWORD
-    else:
-        [master] = members(world, PRODUCT)
-        build([master], [])
-        router = Released(world, "--cluster", address(master))
-    master.cmd("ACL", "SETUSER", "app", "on", ">word", "~*", "db=0,1", "+@all", "-@admin")
-    assert_own_databases_only(router)

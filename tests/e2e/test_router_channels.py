@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from harness import PATIENCE, PRODUCT, RELEASES, Raw, encode, text, wait_until
+from harness import PATIENCE, PRODUCT, Raw, encode, text, wait_until
 from network import Proxy
-from node_support import PASSWORD, SETTLE, found, master_of, plan, wait_whole
+from node_support import PASSWORD, SETTLE, found, master_of, plan
 from router_support import Router, pipeline
 from sync_support import is_silent
 from test_cluster import address
@@ -211,43 +211,6 @@ def test_a_changed_maxclients_applies_and_channels_in_memory_leak_nothing(world)
     wait_until(lambda: abs(used() - before) < MIB, "used_memory is as before")
     assert admin.command("CONFIG", "SET", "maxclients", 200) == b"OK"
     assert all(client.command("PING") == b"PONG" for client in [login(master) for _ in range(60)])
-
-
-@pytest.mark.full
-@pytest.mark.upgrade
-@pytest.mark.skipif(not RELEASES["e4ff18d"], reason="needs the released binary")
-def test_failovers_between_a_release_without_channels_and_this_build(world):
-    machines = plan(world)
-    old = machines[2]
-    old.kind = "e4ff18d"
-    for machine in machines:
-        machine.start()
-    wait_whole(machines)
-    count = 0
-    for successor in (old, machines[0], old):
-        if master_of(machines) is successor:
-            continue
-        clients, poppers = ([login(machine) for machine in machines] for _ in range(2))
-        for popper in poppers:
-            popper.send(encode("BLPOP", "jobs", 0))
-        assert is_silent(poppers[-1])
-        machines[0].group("switchover", "--to", successor.address)
-        assert master_of(machines) is successor
-        for client in clients:
-            count += 1
-            assert pipeline(client, "MULTI", "INCR n", "RPUSH jobs job", "EXEC")[-1][0] == count
-        assert [popper.read() for popper in poppers] == [[b"jobs", b"job"]] * 3
-    for _ in range(2):
-        victim = master_of(machines)
-        survivors = [machine for machine in machines if machine is not victim]
-        poppers = [login(machine) for machine in survivors]
-        for popper in poppers:
-            popper.send(encode("BLPOP", "jobs", 0))
-        assert is_silent(poppers[-1])
-        victim.kill9()
-        login(survivors[0]).command("RPUSH", "jobs", "job", "job")
-        assert [popper.read() for popper in poppers] == [[b"jobs", b"job"]] * 2
-        victim.start()
 
 
 @pytest.mark.full

@@ -7,7 +7,7 @@ from hashlib import sha1
 import pytest
 from redis.crc import key_slot
 
-from harness import PRODUCT, RELEASES, encode, wait_until
+from harness import PRODUCT, encode, wait_until
 from router_support import TAG, OverCluster, Router, move_key_by_key, open_slot, pipeline
 from sync_support import others, owner_of
 from test_cluster import address, member, node_id, wait_whole
@@ -164,31 +164,13 @@ def test_other_servers_refuse_what_they_cannot_confine(world):
     connection = select(router, 1)
     replies = pipeline(connection, f"EVAL {CALL} 0 SET a 1", "MULTI", "SET a 1", "FCALL function 0", "EXEC")
     assert all("--allow-unconfined-scripts" in replies[at] for at in (0, 4)) and node.cmd("DBSIZE") == 0
-    assert "Redoubt 0.2.0" in connection.command("SUBSCRIBE", "__keyevent@1__:set")
+    assert "Redoubt node" in connection.command("SUBSCRIBE", "__keyevent@1__:set")
     assert pipeline(connection, "SET a 1", "DBSIZE", "RANDOMKEY", "FLUSHDB", "DBSIZE") == [b"OK", 1, b"a", b"OK", 0]
     assert connection.command("PSUBSCRIBE", "*") == [b"psubscribe", b"*", 1]
     assert pipeline(router.raw(), "AUTH zero x", "SELECT 1")[1].startswith("NOPERM")
     allowed = select(route(world, node, "--allow-unconfined-scripts"), 1)
     assert allowed.command("EVAL", "return KEYS[1]", 1, "a") == b"a"
-    assert "Redoubt 0.2.0" in route(world, node, "--pin-database-0").raw().command("SET", "a", 1)
-
-
-@pytest.mark.full
-@pytest.mark.upgrade
-def test_what_a_released_router_stored_is_the_same_database(world):
-    released = RELEASES["65ccdb6"] or pytest.skip("needs the binary of commit 65ccdb6")
-
-    class Released(Router):
-        def command(self):
-            return [released, *super().command()[1:]]
-
-    node = one_shard(world)
-    old = select(Released(world, "--cluster", address(node)), 1)
-    assert old.command("EVAL", "return redis.call('set', KEYS[1], 'old')", 1, "a") == b"OK"
-    router = route(world, node, "--pin-database-0")
-    assert pipeline(select(router, 1), f"EVAL {CALL} 0 GETSET a new") == [b"old"]
-    assert old.command("GET", "a") == b"new"
-    assert "routers disagree" in router.raw().command("GET", "a")
+    assert "Redoubt node" in route(world, node, "--pin-database-0").raw().command("SET", "a", 1)
 
 
 def test_acl_rules_see_the_selected_database(world):

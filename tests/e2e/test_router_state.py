@@ -5,11 +5,11 @@ import socket
 
 import pytest
 
-from harness import PRODUCT, RELEASES, RespError, encode, wait_until
-from node_support import Machine, found, master_of, plan, wait_whole
-from router_support import Appenders, OverGroup, Router, pipeline
+from harness import PRODUCT, RespError, encode, wait_until
+from node_support import Machine, found, master_of, wait_whole
+from router_support import OverGroup, pipeline
 from shards_support import Shards
-from sync_support import RECOVERY, is_silent, others, wait_healthy
+from sync_support import RECOVERY, others, wait_healthy
 from test_router import lone
 from test_router_channels import login
 from test_router_replay import Site
@@ -169,37 +169,6 @@ def test_with_shards_scripts_and_watches_hold_on_every_machine(world):
     for connection in kept:
         assert pipeline(connection, *(f"EVALSHA {sha(f'return({n})')} 1 done" for n in range(8))) == list(range(8))
     assert kept[0].command("EVALSHA", sha("unknown"), 0).startswith("NOSCRIPT")
-
-
-@FULL
-@pytest.mark.upgrade
-def test_failovers_between_release_0_3_0_and_this_build_keep_exactly_once(world):
-    if not RELEASES["d7ef6f0"]:
-        pytest.skip("needs the releases: cargo xtask test --full --only upgrade")
-    old, new, other = machines = plan(world, "--notify-keyspace-events", "KA", password=None)
-    old.kind = other.kind = "d7ef6f0"
-    wait_whole([machine.start() for machine in machines])
-    router = Router(world, "--sentinel", ",".join(machine.address for machine in machines))
-    appenders, subscribers = Appenders(router), [it.raw(RECOVERY) for it in (router, other)]
-    for subscriber in subscribers:
-        subscriber.command("SUBSCRIBE", "news")
-    # This makes the new build log events, which the old one has to count.
-    subscribers[0].command("SUBSCRIBE", "__keyspace@0__:unused")
-    client = router.raw(RECOVERY)
-    for turn, master in enumerate([new, old, new, old]):
-        if master_of(machines) is not master:
-            new.group("switchover", "--to", master.address)
-        assert master_of(machines) is master
-        pipeline(client, f"SCRIPT LOAD return({turn})", "WATCH k", "SET k v")
-        appenders.wait_progress()
-        master.kill9()
-        assert commit(client) is None
-        assert pipeline(client, f"EVALSHA {sha(f'return({turn})')} 0", f"PUBLISH news {turn}")[0] == turn
-        assert [subscriber.read()[-1] for subscriber in subscribers] == [b"%d" % turn] * 2
-        master.start()
-    appenders.verify()
-    assert not appenders.disconnects and all(map(is_silent, subscribers))
-    assert router.metric("unknown_outcomes_total") == 0 < router.metric("subscriber_gaps_total")
 
 
 @FULL

@@ -7,8 +7,8 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
-from harness import PATIENCE, RELEASES, Raw, RespError, free_port, redoubt_binary, wait_until
-from node_support import ENVIRONMENT, PASSWORD, SETTLE, Jobs, Machine, found
+from harness import PATIENCE, Raw, RespError, free_port, redoubt_binary, wait_until
+from node_support import ENVIRONMENT, PASSWORD, SETTLE, Jobs, found, remarks
 from shards_support import Shards
 from test_up import Up
 from web import request
@@ -146,7 +146,7 @@ def test_only_the_operator_gives_up_a_shard(world):
 
     for machine in second[:2]:
         machine.kill9()
-    shards.until("the shard is blocked", lambda now: "accept-loss" in " ".join(now["notes"]))
+    shards.until("the shard is blocked", lambda now: "accept-loss" in remarks(now))
     shards.group("accept-loss")
     assert shards.client(kept).incr("k") == 3
     assert "no longer warns" in shards.group("confirm-loss")
@@ -176,14 +176,6 @@ def test_wrong_options_are_refused_with_their_cause(world):
     odd.kill9()
     odd.args = []
     assert "The group has --shards 1 --spread none" in odd.start().fails()
-    if RELEASES[release := "e4ff18d"]:
-        odd.kind = release
-        assert "format 2" in odd.start().fails(1)
-        older = Machine(world)
-        older.kind, older.peers = release, shards.founders
-        older.start()
-        wait_until(lambda: "has shards" in older.log(), "an older machine is turned away", SETTLE)
-        assert len(shards.machines[0].status()["machines"]) == 3
 
 
 @pytest.mark.full

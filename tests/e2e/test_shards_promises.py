@@ -9,12 +9,11 @@ import pytest
 import redis
 
 from backup_support import Archive
-from harness import RELEASES, Raw, redoubt_binary, wait_until
+from harness import Raw, redoubt_binary, wait_until
 from node_support import PASSWORD, SETTLE, found, master_of
 from router_support import OverCluster
 from shards_support import Shards
 from test_shards import KEYS, contents, tool
-from web import Console
 from wire import encode, text
 
 pytestmark = pytest.mark.redoubt_only
@@ -359,66 +358,3 @@ def test_a_plain_cluster_with_shared_users_is_told_to_protect_its_bus(world):
 def test_copies_on_one_physical_host_get_a_warning(world):
     shards = Shards(world, 1, "--physical-host", "worker-7", *CALM, has_zones=False).start()
     assert "without the zone or host worker-7" in shards.group("status")
-
-
-@FULL
-@pytest.mark.upgrade
-def test_replicas_of_0_3_0_keep_queues_and_hear_a_message_once(world):
-    if not RELEASES["d7ef6f0"]:
-        pytest.skip("needs the releases: cargo xtask test --full --only upgrade")
-    shards = Shards(world, 1, "--spread", 0, *CALM)
-    new, old, _ = shards.machines
-    old.kind = "d7ef6f0"
-    shards.start().group("switchover", "--to", new.address)
-    subscribers = [connect(it, "SUBSCRIBE news", port=port) for it in (new, old) for port in (it.port, it.data_port)]
-    assert shards.client(1).rpush("jobs", "a") and shards.client().mset(KEYS)
-    assert new.at(new.data_port, "FLUSHDB") == "OK"
-    for machine in new, old:
-        shards.client(1, machine).publish("news", machine.name)
-    assert all([text(it.read()[2]) for _ in "ab"] == [new.name, old.name] and not payloads(it) for it in subscribers)
-    shards.group("switchover", "--to", old.address)
-    assert subscribers[0].read_all() == b""
-    subscriber = connect(new, "SUBSCRIBE news")
-    assert shards.client(1, old).publish("news", "again") and subscriber.read()[2] == b"again"
-    assert (shards.client(1).llen("jobs"), shards.client().dbsize()) == (1, 0)
-
-
-@FULL
-@pytest.mark.upgrade
-@pytest.mark.skipif(not RELEASES["d7ef6f0"], reason="needs the releases: cargo xtask test --full --only upgrade")
-def test_the_restore_and_the_console_of_0_3_0_see_whole_databases(world):
-    archive, old = Archive(world), RELEASES["d7ef6f0"]
-    archive.location.mkdir()
-    shards = Shards(world, 1, "--spread", 0, "--backup-to", archive.location, *CALM).start()
-    queue, master = shards.client(1), shards.members(1)[0]
-    target = f"{master.ip}:{master.data_port}"
-    assert queue.rpush("jobs", "a")
-    archive.wait_current()
-    moment = f"@{time.time():.3f}"
-    time.sleep(1.5)
-    assert queue.set("later", 1)
-    archive.wait_current()
-    tool("backup", "restore", archive.location, "--to", target, "--until", moment, "--replace", "--yes", binary=old)
-    assert queue.keys() == ["jobs"]
-    session = Console(world, target, binary=old).login(password=PASSWORD)
-    wait_until(lambda: "jobs" in session.post("data").text, "the console shows the key")
-
-
-@FULL
-@pytest.mark.upgrade
-@pytest.mark.parametrize("release", ["d7ef6f0", "055e45c"])
-def test_an_older_master_takes_functions_and_an_old_client_from_this_router(world, release):
-    if not RELEASES[release]:
-        pytest.skip("needs the releases: cargo xtask test --full --only upgrade")
-    shards = Shards(world, 1, *CALM)
-    new, old, _ = shards.machines
-    old.kind = release
-    shards.start().group("switchover", "--to", new.address)
-    client = connect(new, "SET count 0")
-    # The router tells the next master the client's age.
-    wait_until(lambda: " age=0 " not in text(client.command("CLIENT", "INFO")), "the client has an age")
-    shards.group("switchover", "--to", old.address)
-    library = "#!lua name=app\nredis.register_function('add', function(keys) return redis.call('INCR', keys[1]) end)"
-    pipeline = [("FUNCTION", "LOAD", library), ("FCALL", "add", 1, "count"), ("FUNCTION", "DELETE", "app")] * 2
-    client.send(b"".join(encode(*words) for words in pipeline))
-    assert [client.read() for _ in pipeline] == [b"app", 1, b"OK", b"app", 2, b"OK"]

@@ -65,7 +65,7 @@ def test_a_new_site_has_all_but_the_last_seconds(world):
     writer = threading.Thread(target=write, daemon=True)
     writer.start()
     peek = "redoubt backup restore s3://backups/orders --match jobs --output peek.rdb --replace"
-    wait_output(old.shell, peek, "Wrote 1 keys")
+    wait_output(old.shell, peek, "Wrote 1 key to")
     time.sleep(3 + 3 * random.random())
     proxy.refuse = True
     proxy.cut()

@@ -8,13 +8,15 @@ from harness import PATIENCE, PRODUCT, free_port, redoubt_binary
 
 pytestmark = pytest.mark.redoubt_only
 
+BOM = "\ufeff"
 each_form = pytest.mark.parametrize(
-    "form", [("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-16-be", "\n"), ("utf-8", "\r")], ids=lambda form: form[0]
+    "form", [("utf-8", "\r\n", BOM), ("utf-16-le", "\r\n", BOM), ("utf-16-be", "\n", BOM), ("utf-8", "\r", "")],
+    ids=["utf-8-bom", "utf-16-le", "utf-16-be", "cr"],
 )
 
 
 def saved(text, form):
-    return text.replace("\n", form[1]).encode(form[0])
+    return (form[2] + text.replace("\n", form[1])).encode(form[0])
 
 
 def run(*words, **options):

@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 import redis
@@ -81,6 +82,10 @@ def test_tour(world):
     assert status["ready"] and status["master"] == "node-1" and len(pids(status)) == 6
     assert [len(status["nodes"]), len(status["sentinels"])] == [3, 3]
 
+    assert password not in json.dumps(status)
+    for pid in [*pids(status), status["pid"]]:
+        assert all(password.encode() not in Path(f"/proc/{pid}/{name}").read_bytes() for name in ("cmdline", "environ"))
+
     # Through tools that nobody here wrote.
     master_port = up.node("node-1", status)["port"]
     cli = subprocess.run(
@@ -148,8 +153,11 @@ def test_taken_ports_are_passed_over(world):
     assert str(up.base) in text, "what was taken is said"
 
 
-def test_foreground_prints_lines_and_ends_cleanly(world):
+@pytest.mark.parametrize("kind", ["redoubt", "redis"])
+def test_foreground_prints_lines_and_ends_cleanly(world, kind):
     up = Up(world)
+    if kind == "redis":
+        up.environment.update(REDOUBT_UP_SERVER=tool("redis-server"), REDOUBT_UP_SENTINEL=tool("redis-sentinel"))
     process = subprocess.Popen(
         [redoubt_binary(), "up", "--dir", str(up.dir), "--base-port", str(up.base), "--sentinel-port", str(free_port()),
          "--replicas", "1", "--sentinels", "1"],
@@ -164,6 +172,8 @@ def test_foreground_prints_lines_and_ends_cleanly(world):
             lines.append(line)
         before = pids(up.status())
         assert len(before) == 3
+        up.on_dir("pause", "node-2")
+        assert "paused" in up.on_dir("start", "node-2", check=False).stderr
         process.send_signal(signal.SIGINT)
         assert process.wait(PATIENCE) == 0
         wait_until(lambda: not any(running(pid) for pid in before), "all processes are gone")
@@ -176,8 +186,29 @@ def test_nothing_outlives_a_killed_up(world):
     up = Up(world)
     up.up("--replicas", "1", "--sentinels", "1")
     status = up.status()
+    up.on_dir("pause", "node-2")
     os.kill(status["pid"], signal.SIGKILL)
     wait_until(lambda: not any(running(pid) for pid in pids(status)), "all processes are gone")
+
+    # A member that does outlive it is named, and stopped by the next command.
+    with subprocess.Popen(["sleep", "60"]) as stubborn:
+        started = int(Path(f"/proc/{stubborn.pid}/stat").read_text().rsplit(")", 1)[1].split()[19])
+        state = json.loads((up.dir / "up.json").read_text())
+        state["members"][1]["process"] = {"pid": stubborn.pid, "started": started}
+        (up.dir / "up.json").write_text(json.dumps(state))
+        assert f"node-2, pid {stubborn.pid}" in up.on_dir("status", check=False).stderr
+        assert "stopped node-2" in up.on_dir("down").stdout
+        assert stubborn.poll() is not None
+
+
+@pytest.mark.parametrize("detach", [[], ["--detach"]], ids=["foreground", "detached"])
+@pytest.mark.parametrize(("program", "reason"), [("/no/such/program", "cannot start"), ("false", "exited with code 1")])
+def test_a_member_that_does_not_start_is_explained(world, program, reason, detach):
+    up = Up(world)
+    up.environment["REDOUBT_UP_SERVER"] = program
+    done = up.on_dir("up", "--base-port", up.base, "--sentinel-port", free_port(), *detach, check=False)
+    assert done.returncode == 1 and all(words in done.stdout + done.stderr for words in ("node-1", reason))
+    assert up.status()["running"] is False
 
 
 def test_mistakes_are_explained(world):

@@ -17,7 +17,7 @@ from test_router_replay import Site
 
 pytestmark = pytest.mark.redoubt_only
 FULL = pytest.mark.full
-PATIENT = "--down-after-milliseconds", 60000, "--sync-ack-timeout", 60000
+PATIENT = "--down-after-milliseconds", 60000, "--sync-ack-timeout", 60000, "--skip-slow-replicas", "no"
 TRANSACTION = ["MULTI", "INCR {a}n", "EXPIRE {a}n 600", "EXEC"]
 
 

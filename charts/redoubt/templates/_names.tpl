@@ -46,7 +46,7 @@ labels:
 {{/* The release's revision since which a StatefulSet has had its rollout guard; empty without one. */}}
 {{- define "redoubt.guardedSince" -}}
 {{- $root := first . -}}
-{{- $wanted := toString (dig "rolloutGuard" "auto" $root.Values.AsMap) -}}
+{{- $wanted := toString $root.Values.rolloutGuard -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" $root.Release.Namespace (printf "%s-%s" (include "redoubt.name" $root) (last .)) -}}
 {{- $since := dig "metadata" "annotations" "redoubt/guarded-since" "" $installed -}}
 {{- if or (eq $wanted "true") (and (eq $wanted "auto") (or $since (and (not $installed) (eq $root.Values.topology "node")))) -}}

@@ -7,7 +7,7 @@
 {{- $isRouter := eq $component "router" -}}
 {{- $isBackup := eq $component "backup" -}}
 {{- $isMachine := include "redoubt.isMachine" . -}}
-{{- if and $isMachine ($values.backup).to -}}
+{{- if and $isMachine $values.backup.to -}}
 {{- /* Its follower runs in the same container. */ -}}
 {{- $own = merge (pick $values.backup "keySecret" "credentialsSecret" "serviceAccountName") $own -}}
 {{- range list "extraEnv" "extraVolumes" "extraVolumeMounts" -}}

@@ -57,9 +57,9 @@ REDOUBT_TLS_KEY_FILE: /tls/tls.key
 REDOUBT_TLS_CA_CERT_FILE: /tls/ca.crt
 REDOUBT_TLS_AUTH_CLIENTS: {{ .Values.tls.authClients }}
 {{- end }}
-{{- if (.Values.backup).to }}
+{{- if .Values.backup.to }}
 REDOUBT_BACKUP_TO: {{ .Values.backup.to | replace "$" "$$" | quote }}
-REDOUBT_BACKUP_KEEP: {{ .Values.backup.keep | default "7d" }}
+REDOUBT_BACKUP_KEEP: {{ .Values.backup.keep }}
 {{- if .Values.backup.keySecret }}
 REDOUBT_BACKUP_KEY_FILE: /backup-key/key
 {{- end }}
@@ -171,7 +171,7 @@ REDOUBT_HTTP_TLS: true
 - --master={{ .Values.sentinel.masterName }}
 {{- end }}
 - {{ printf "--to=%s" .Values.backup.to | replace "$" "$$" | quote }}
-- --keep={{ .Values.backup.keep | default "7d" }}
+- --keep={{ .Values.backup.keep }}
 {{- if .Values.backup.keySecret }}
 - --key-file=/backup-key/key
 {{- end }}

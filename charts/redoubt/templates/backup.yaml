@@ -1,5 +1,4 @@
-{{- /* Under `helm upgrade --reuse-values`, the values that an older chart lacked are absent. */ -}}
-{{- if (.Values.backup).to }}
+{{- if .Values.backup.to }}
 {{- $this := list . "backup" -}}
 {{- if not (or (hasPrefix "s3://" .Values.backup.to) .Values.backup.extraVolumeMounts) }}
 {{- fail "backup.to must be an s3:// URL, or a directory in backup.extraVolumeMounts" }}
@@ -11,7 +10,7 @@ metadata:
   name: {{ include "redoubt.name" . }}-backup
   {{- include "redoubt.metadata" $this | nindent 2 }}
 spec:
-  replicas: {{ .Values.backup.count | default 1 }}
+  replicas: {{ .Values.backup.count }}
   selector:
     matchLabels: {{- include "redoubt.selector" $this | nindent 6 }}
   template: {{- include "redoubt.pod" $this | nindent 4 }}

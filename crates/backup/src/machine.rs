@@ -17,11 +17,8 @@ pub fn ask(master: &Master, options: &Options, request: &Request) -> Result<Rost
 
 /// The same, with the machine's whole card.
 pub fn card(master: &Master, options: &Options, request: &Request) -> Result<Card> {
-    let port = master
-        .report
-        .info
-        .number(PORT_FIELD)
-        .context("it is no machine of Redoubt 0.4.0 or later")?;
+    let port =
+        master.report.info.number(PORT_FIELD).context("it is no machine of `redoubt node`")?;
     let (mut client, _) = options.connect(&Address::new(&master.address.host, port))?;
     if let Some(login) = options.login.clone() {
         let user = login.user.filter(|user| user != "default").or(Some(PASSWORD_USER.into()));

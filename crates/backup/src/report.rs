@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, ensure};
 use indicatif::HumanBytes;
 use serde_json::json;
-use stdx::counted;
+use stdx::plural;
 
 use crate::archive::{Archive, Index, Name, Record, Span};
 use crate::dataset::{Build, Dataset};
@@ -41,7 +41,7 @@ pub fn list(archive: &Archive) -> Result<()> {
     say!(
         "Archive:  {}, of a {kind}: {}, {}",
         archive.store.location(),
-        counted(snapshots, "snapshot", "snapshots"),
+        plural(snapshots, "snapshot"),
         HumanBytes(bytes)
     );
     let (writer, now) = (&index.writer, time::now());
@@ -74,7 +74,7 @@ pub fn list(archive: &Archive) -> Result<()> {
         if let Some(first) = missing.first() {
             say!(
                 "missing   {}, wholly or in part, such as {first}; `redoubt backup verify` shows the points that need them",
-                counted(missing.len(), "object", "objects")
+                plural(missing.len(), "object")
             );
         }
     }

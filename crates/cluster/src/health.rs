@@ -82,7 +82,6 @@ impl Cluster {
             master_silent: probe.is_some_and(|at| now.since(at) >= self.alarm_ms()),
             you_are_copy: false,
             is_guest: self.guest_of.is_some() && self.guest_of == self.me().shard,
-            has_module_types: true,
             has_aof: self.facts.has_aof,
         }
     }

@@ -39,7 +39,7 @@ pub(crate) struct Node {
     pub other_port: u16,
     pub hostname: String,
     pub nodename: String,
-    /// Its `availability-zone`, empty for none. `None` until it has said so, which other servers and older releases never do.
+    /// Its `availability-zone`, empty for none. `None` until it has said so, which other servers never do.
     pub zone: Option<String>,
     pub shard: Option<NodeId>,
     /// Named fields of the file that this version does not know.

@@ -89,13 +89,6 @@ impl Cluster {
         heirs.iter().map(|node| (node.ip.as_str().to_string(), node.port)).collect()
     }
 
-    /// The address of a Redoubt node whose release lacks JSON documents and Bloom filters.
-    pub fn older_node(&self) -> Option<String> {
-        let older =
-            self.nodes.values().find(|node| node.report.is_some_and(|it| !it.has_module_types))?;
-        Some(stdx::show_host_port(older.ip.as_str(), older.port))
-    }
-
     /// How many nodes are known, this one and those of handshakes included.
     pub fn known_nodes(&self) -> usize {
         self.nodes.len()

@@ -27,7 +27,7 @@ impl Ctx<'_, '_> {
         }
         self.keys.space().type_gate().admit_key().map_err(|peer| {
             CommandError::owned(format!(
-                "ERR The first JSON document or Bloom filter cannot be stored, because {peer} does not support these types. Upgrade or remove it."
+                "ERR The first JSON document or Bloom filter cannot be stored, because {peer} does not support these types. Replace or remove it."
             ))
         })
     }

@@ -6,8 +6,7 @@
 //!
 //! In sync mode the mark also counts the group's elections, so that two masters do not share one by chance.
 //!
-//! The position's bits are reversed, below the mark. Releases before 0.3.0 read only the low bits, which are then zero in tables of up
-//! to 2^15 buckets, so they start again too.
+//! The position's bits are reversed, below the mark.
 
 use crate::args::cursor;
 use crate::{CommandError, Env};

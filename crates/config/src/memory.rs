@@ -74,7 +74,10 @@ impl Config {
     pub fn is_cache(&self) -> bool {
         use crate::MaxmemoryPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
         let evicts_any_key = self.maxmemory != Maxmemory::default()
-            && matches!(self.maxmemory_policy, AllkeysLru | AllkeysLfu | AllkeysLrm | AllkeysRandom)
+            && matches!(
+                self.maxmemory_policy,
+                AllkeysLru | AllkeysLfu | AllkeysLrm | AllkeysRandom
+            )
             && self.eviction_databases.listed().is_none();
         !self.appendonly && (self.save.is_empty() || evicts_any_key)
     }

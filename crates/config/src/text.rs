@@ -95,9 +95,7 @@ impl fmt::Display for Text {
 
 impl fmt::Debug for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut quoted = Vec::new();
-        push_quoted(&mut quoted, &self.0);
-        f.write_str(&String::from_utf8_lossy(&quoted))
+        f.write_str(&resp::quote(&self.0))
     }
 }
 
@@ -124,109 +122,14 @@ pub(crate) fn trim_line(mut line: &[u8]) -> &[u8] {
     line
 }
 
-/// Whether the byte ends a word outside of quotes. Vertical tab and form feed do not, although they
-/// are skipped before a word.
-fn ends_word(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t' | b'\n' | b'\r')
-}
-
-/// Splits a line into words: blanks separate; `"…"` takes `\n \r \t \b \a`, `\xHH` and any other
-/// character after a backslash as itself; `'…'` takes only `\'`. A closing quote must be followed by
-/// a blank or the end. A zero byte ends the line, as for a C string.
-///
-/// `None` for unbalanced quotes.
+/// The words of a line, as [`resp::split_args`] reads them. `None` for unbalanced quotes.
 pub fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let end = line.iter().position(|&b| b == 0).unwrap_or(line.len());
-    let line = &line[..end];
-    let mut words = Vec::new();
-    let mut at = 0;
-    loop {
-        while at < line.len() && is_space(line[at]) {
-            at += 1;
-        }
-        if at == line.len() {
-            return Some(words);
-        }
-        let mut word = Vec::new();
-        while at < line.len() && !ends_word(line[at]) {
-            at = match line[at] {
-                b'"' => double_quoted(line, at + 1, &mut word)?,
-                b'\'' => single_quoted(line, at + 1, &mut word)?,
-                other => {
-                    word.push(other);
-                    at + 1
-                }
-            };
-        }
-        words.push(word);
-    }
-}
-
-/// Reads up to the closing quote; returns the position after it.
-fn double_quoted(line: &[u8], mut at: usize, word: &mut Vec<u8>) -> Option<usize> {
-    loop {
-        match (*line.get(at)?, line.get(at + 1)) {
-            (b'\\', Some(b'x')) if hex_pair(line, at + 2).is_some() => {
-                word.extend(hex_pair(line, at + 2));
-                at += 4;
-            }
-            (b'\\', Some(&escaped)) => {
-                word.push(match escaped {
-                    b'n' => b'\n',
-                    b'r' => b'\r',
-                    b't' => b'\t',
-                    b'b' => 0x08,
-                    b'a' => 0x07,
-                    other => other,
-                });
-                at += 2;
-            }
-            (b'"', next) => return next.is_none_or(|&b| is_space(b)).then_some(at + 1),
-            (other, _) => {
-                word.push(other);
-                at += 1;
-            }
-        }
-    }
-}
-
-fn single_quoted(line: &[u8], mut at: usize, word: &mut Vec<u8>) -> Option<usize> {
-    loop {
-        match (*line.get(at)?, line.get(at + 1)) {
-            (b'\\', Some(b'\'')) => {
-                word.push(b'\'');
-                at += 2;
-            }
-            (b'\'', next) => return next.is_none_or(|&b| is_space(b)).then_some(at + 1),
-            (other, _) => {
-                word.push(other);
-                at += 1;
-            }
-        }
-    }
-}
-
-fn hex_pair(line: &[u8], at: usize) -> Option<u8> {
-    let digit = |at: usize| char::from(*line.get(at)?).to_digit(16);
-    Some((digit(at)? * 16 + digit(at + 1)?) as u8)
+    resp::split_args(line).ok()
 }
 
 /// Appends `text` in double quotes such that [`split_words`] gives it back.
 pub fn push_quoted(out: &mut Vec<u8>, text: &[u8]) {
-    out.push(b'"');
-    for &byte in text {
-        match byte {
-            b'\\' | b'"' => out.extend_from_slice(&[b'\\', byte]),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            b'\t' => out.extend_from_slice(b"\\t"),
-            0x07 => out.extend_from_slice(b"\\a"),
-            0x08 => out.extend_from_slice(b"\\b"),
-            0x20..=0x7e => out.push(byte),
-            _ => out.extend_from_slice(format!("\\x{byte:02x}").as_bytes()),
-        }
-    }
-    out.push(b'"');
+    out.extend_from_slice(resp::quote(text).as_bytes());
 }
 
 /// Joins words by one blank.

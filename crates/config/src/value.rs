@@ -189,10 +189,10 @@ fn parse_number(row: &Directive, word: &[u8]) -> Result<i128, String> {
             let number = parse_memory(word).ok_or("argument must be a memory value")?;
             Ok(between(i128::from(number), 1, max)?.max(i128::from(floor)))
         }
-        // Earlier releases accept any text for these directives, so whatever is no size means off.
+        Kind::MemoryOrOff if word == b"-1" => Ok(-1),
         Kind::MemoryOrOff => {
-            let bytes = parse_memory(word).filter(|_| word.first().is_some_and(u8::is_ascii_digit));
-            Ok(bytes.and_then(|it| i64::try_from(it).ok()).unwrap_or(-1).into())
+            let number = parse_memory(word).ok_or("argument must be a memory value or -1")?;
+            between(i128::from(number), 0, i64::MAX as u64)
         }
         Kind::Octal(min, max) => {
             let reason = "argument couldn't be parsed as an octal number";

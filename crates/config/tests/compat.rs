@@ -131,11 +131,13 @@ fn names_defaults_and_mutability() {
 }
 
 #[test]
-fn a_commandlog_threshold_accepts_any_text() {
-    for (word, bytes) in [("0", 0), ("1kb", 1024), ("-1", -1), ("-5", -1), ("off", -1), ("", -1)] {
-        let config = set(&Config::default(), &["commandlog-reply-larger-than", word]).unwrap();
-        assert_eq!(config.commandlog_reply_larger_than, bytes, "{word}");
-    }
+fn a_commandlog_threshold_is_a_size_or_minus_one() {
+    let parse = |word| {
+        let config = set(&Config::default(), &["commandlog-reply-larger-than", word]);
+        config.ok().map(|it| it.commandlog_reply_larger_than)
+    };
+    let parsed = ["0", "1kb", "-1", "-5", "off", "1 MB"].map(parse);
+    assert_eq!(parsed, [Some(0), Some(1024), Some(-1), None, None, None]);
 }
 
 #[test]

@@ -168,8 +168,8 @@ impl Controller {
         if self.is_saved() {
             self.save_error = None;
         }
-        if let Some(((why, _), vitals)) = self.save_error.as_ref().zip(health.vitals.as_mut()) {
-            vitals.disk_error.get_or_insert_with(|| why.clone());
+        if let Some((why, _)) = &self.save_error {
+            health.vitals.disk_error.get_or_insert_with(|| why.clone());
         }
         if self.is_saved() && !local.is_stopping {
             self.formation.renew(new_secret);

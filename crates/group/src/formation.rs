@@ -20,8 +20,8 @@ mod source;
 mod tests;
 
 use crate::wire::{
-    Card, Found, Health, Holding, Id, Inherited, MACHINES_MIN, Machine, Offer, REVISION, Request,
-    Roster, Saved, Sharding, sentinel_id, show_id,
+    Card, Found, Health, Holding, Id, Inherited, MACHINES_MIN, Machine, OLDER_RELEASE, Offer,
+    Request, Roster, Saved, Sharding, sentinel_id, show_id,
 };
 pub use source::{Need, SourceKind, different_sources};
 use std::collections::BTreeMap;
@@ -77,6 +77,8 @@ pub enum Answer {
     OtherSentinel(Vec<String>),
     /// It accepts none of this machine's logins.
     Refused,
+    /// A machine whose release cannot run beside this one.
+    OlderRelease,
     /// Why there is no answer.
     Failed(String),
 }
@@ -172,7 +174,7 @@ impl Formation {
         let literal = settings.seeds.iter().filter(|seed| seed.literal().is_some());
         let mut formation = Formation {
             resolved: literal.map(|seed| (seed.clone(), vec![seed.clone()])).collect(),
-            me: Machine { serial, replaces, ..me },
+            me: Machine { serial, replaces, has_module_types: true, ..me },
             is_known: saved.has_served,
             found: match settings.source {
                 Some(_) => Found::Pending("It has not been checked yet.".into()),
@@ -234,7 +236,7 @@ impl Formation {
             founder: self.saved.promise.as_ref().map(|promise| promise.0),
             has_data: self.settings.has_data,
             sharding: self.settings.sharding.clone(),
-            found: Some(self.found.clone()),
+            found: self.found.clone(),
             is_alone: self.settings.expect == Some(1),
         };
         let mut card = Card {
@@ -246,7 +248,6 @@ impl Formation {
             verification: self.saved.verification.clone(),
             last_held: self.last_held(),
             problems: self.problems.clone(),
-            revision: REVISION,
             ..Card::default()
         };
         self.add_remarks(&mut card);
@@ -320,6 +321,10 @@ impl Formation {
                         card.me.host.clone_from(&at.host);
                     }
                     self.take_card(card);
+                }
+                // A machine that serves goes on without the older one, and remarks on it.
+                if answer == Answer::OlderRelease && !self.has_announced {
+                    self.refusal.get_or_insert(format!("The machine at {at} {OLDER_RELEASE}."));
                 }
                 if let Some(contact) = self.contacts.get_mut(&at) {
                     (contact.answer, contact.sent, contact.local) = (Some(answer), sent, local);

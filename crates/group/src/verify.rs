@@ -166,7 +166,6 @@ impl Round {
                 Some(Health { digest: Some((of, finding)), .. }) if of == round => *finding,
                 _ if view.now.since(self.begun) < CARDS_MS => continue,
                 _ if !health.is_some_and(Health::is_copy) => Sample::NoCopy,
-                Some(Health { keys: None, .. }) => Sample::Older,
                 _ if is_late => Sample::Busy,
                 _ => continue,
             };

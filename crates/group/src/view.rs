@@ -85,7 +85,7 @@ impl<'a> View<'a> {
 
     /// What a machine measures, if it answers and its release tells that.
     pub fn vitals(&self, id: Id) -> Option<&'a Vitals> {
-        self.card(id)?.health.vitals.as_ref()
+        Some(&self.card(id)?.health.vitals)
     }
 
     /// The number of machines that the group counts on.
@@ -178,7 +178,7 @@ impl<'a> View<'a> {
 
     /// A possible loss that no operator has confirmed.
     pub fn unconfirmed_loss(&self) -> Option<Loss> {
-        let losses = self.cards().filter_map(|card| card.health.vitals.as_ref()?.loss);
+        let losses = self.cards().filter_map(|card| card.health.vitals.loss);
         // A takeover precedes the first record, and every generation.
         losses
             .chain(self.roster.has_taken_over().then_some([0, 1]))

@@ -36,7 +36,7 @@ pub use defrag::StripeDefrag;
 pub use evict::{Candidate, Evictable};
 pub use fields::ExpiredFields;
 pub use keys::{ExpireRule, KeyOptions, Keys, WrongType, effort_to_free};
-pub use module_types::{Objector, TypeGate};
+pub use module_types::TypeGate;
 pub use module_writes::{KeyName, ModuleWrites};
 pub use numbered::{Database, split_numbered};
 pub use slots::SLOTS;

@@ -1,35 +1,24 @@
 //! Keeps JSON documents and Bloom filters away from peers that cannot handle them.
 //!
-//! An *obstacle* is such a peer: an older replica, follower or router that is connected, or an older data node that is known.
+//! An *obstacle* is such a peer: a connected replica or follower without these types, such as Redis 7 or Valkey.
 //! Invariants:
 //!
 //! 1. The gate is open while the keyspace has such a key. It closes only under all stripes.
 //! 2. A client opens it only while there is no obstacle. A master's commands and files open it in any case.
-//! 3. While it is open, no older replica or follower is let in.
+//! 3. While it is open, no such peer is let in.
 
 use crate::{Keyspace, StripeMask};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// Where an obstacle comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Objector {
-    /// The roster of `redoubt node` has an older machine.
-    Machine,
-    /// The cluster has an older node.
-    ClusterNode,
-    /// The client with this ID.
-    Connection(u64),
-}
-
 /// See the module's documentation.
 #[derive(Default)]
 pub struct TypeGate {
     /// It becomes true under a stripe, or under the lock of the obstacles.
     is_open: AtomicBool,
-    /// Each with a name for people.
-    obstacles: Mutex<BTreeMap<Objector, String>>,
+    /// By client ID, each with a name for people.
+    obstacles: Mutex<BTreeMap<u64, String>>,
 }
 
 impl TypeGate {
@@ -55,27 +44,23 @@ impl TypeGate {
         obstacles.values().next().map_or(Ok(()), |name| Err(name.clone())).map(|()| self.open())
     }
 
-    /// Lets an older connection in, which is an obstacle until [`TypeGate::set`] removes it. False if it must be refused.
-    pub fn admit_older(&self, client: u64, name: String) -> bool {
+    /// Lets such a peer in, which is an obstacle until [`TypeGate::remove`]. False if it must be refused.
+    pub fn admit_obstacle(&self, client: u64, name: String) -> bool {
         let mut obstacles = self.obstacles.lock();
         if !self.is_open() {
-            obstacles.insert(Objector::Connection(client), name);
+            obstacles.insert(client, name);
         }
         !self.is_open()
     }
 
-    /// Notes an obstacle, or with `None` its end.
-    pub fn set(&self, obstacle: Objector, name: Option<String>) {
-        let mut obstacles = self.obstacles.lock();
-        match name {
-            Some(name) => obstacles.insert(obstacle, name),
-            None => obstacles.remove(&obstacle),
-        };
+    /// The client is gone.
+    pub fn remove(&self, client: u64) {
+        self.obstacles.lock().remove(&client);
     }
 
-    /// All obstacles.
-    pub fn obstacles(&self) -> BTreeMap<Objector, String> {
-        self.obstacles.lock().clone()
+    /// The client IDs of all obstacles.
+    pub fn obstacles(&self) -> Vec<u64> {
+        self.obstacles.lock().keys().copied().collect()
     }
 }
 
@@ -105,12 +90,10 @@ mod tests {
     #[test]
     fn whoever_comes_first_keeps_the_other_out() {
         let gate = TypeGate::default();
-        assert!(gate.admit_older(7, "the replica".into()));
+        assert!(gate.admit_obstacle(7, "the replica".into()));
         assert_eq!(gate.admit_key(), Err("the replica".into()));
-        gate.set(Objector::Connection(7), None);
+        gate.remove(7);
         assert_eq!(gate.admit_key(), Ok(()));
-        assert!(!gate.admit_older(8, "the router".into()) && gate.obstacles().is_empty());
-        gate.set(Objector::Machine, Some("a machine that came later".into()));
-        assert_eq!(gate.admit_key(), Ok(()));
+        assert!(!gate.admit_obstacle(8, "the follower".into()) && gate.obstacles().is_empty());
     }
 }

@@ -148,7 +148,7 @@ pub struct ClientInfo {
     pub capa_redirect: AtomicBool,
     /// `HELLO 2 ROUTER`: the peer replays refused commands at the new master.
     pub is_router: AtomicBool,
-    /// A router, replica or follower without JSON documents and Bloom filters.
+    /// A replica or follower without JSON documents and Bloom filters.
     pub(crate) is_older: AtomicBool,
     /// Its part in exactly-once replay.
     pub router: crate::replay::RouterMarks,

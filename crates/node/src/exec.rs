@@ -561,7 +561,7 @@ impl Node {
                 env.now = worker.now.unix();
                 env.from_master = is_replicated;
                 env.is_import = session.importing && !from_master;
-                // Older routers scale a cluster node's SCAN cursor, and restart it themselves.
+                // The router scales a cluster node's SCAN cursor, and restarts the walk itself.
                 env.marks_cursors = session.info.is_router.load(Relaxed)
                     && !(worker.routes.is_some() && command.spec.name == "scan");
                 env.tenure = self.in_sync().tenure();

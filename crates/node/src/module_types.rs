@@ -1,12 +1,10 @@
 //! Tells the keyspace's [`TypeGate`](keyspace::TypeGate) which peers cannot handle JSON documents and Bloom filters, and turns them away.
 //!
-//! An older replica or follower could not load such a key, so it gets no sync while one exists. An older router stores nothing. It only
-//! loses these types' commands, and its other clients carry on.
+//! A replica such as Redis 7 or Valkey could not load such a key, so it gets no sync while one exists.
 
 use crate::client::ClientInfo;
 use crate::{Node, Session, lock};
-use commands::{CommandError, Group};
-use keyspace::Objector;
+use commands::CommandError;
 use replication::ConnId;
 use resp::Args;
 use std::sync::Mutex;
@@ -14,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const LACKS: &str = "does not support JSON documents and Bloom filters";
 
-/// What the node remembers about older replicas.
+/// What the node remembers about replicas without these types.
 #[derive(Default)]
 pub(crate) struct OlderPeers {
     /// Up to this offset the log may have commands for such keys.
@@ -30,25 +28,7 @@ pub(crate) fn is_announced_by(args: &Args<'_>) -> bool {
         || (args.is(1, "rdb-only") && args.is(2, "1"))
 }
 
-/// The error for such a command from an older router.
-#[inline]
-pub(crate) fn refuse_router(client: &ClientInfo, group: Group) -> Option<CommandError> {
-    let is_refused = matches!(group, Group::Json | Group::Bloom)
-        && client.is_router.load(Relaxed)
-        && client.is_older.load(Relaxed);
-    is_refused.then(|| {
-        CommandError::owned(format!("ERR The router at {} {LACKS}. Upgrade it.", client.peer()))
-    })
-}
-
 impl Node {
-    /// Notes a router that does not know these types.
-    pub(crate) fn note_older_router(&self, client: &ClientInfo) {
-        client.is_older.store(true, Relaxed);
-        let name = format!("the router at {}", client.peer());
-        self.keyspace.type_gate().set(Objector::Connection(client.id), Some(name));
-    }
-
     /// Judges a PSYNC. False if it must become a full sync.
     pub(crate) fn admit_reader(
         &self,
@@ -70,12 +50,12 @@ impl Node {
                 client.peer().rsplit_once(':').unwrap_or_default().0
             ),
         };
-        if self.keyspace.type_gate().admit_older(client.id, name.clone()) {
+        if self.keyspace.type_gate().admit_obstacle(client.id, name.clone()) {
             client.is_older.store(true, Relaxed);
             return Ok(stdx::parse_u64(args.at(2))
                 .is_none_or(|next| next > self.older_peers.closed_at.load(Relaxed)));
         }
-        let why = format!("Sync refused: {name} {LACKS}, and the data has such keys. Upgrade it.");
+        let why = format!("Sync refused: {name} {LACKS}, and the data has such keys.");
         if std::mem::replace(&mut *lock(&self.older_peers.logged), why.clone()) != why {
             self.host.log(3, &why);
         }
@@ -86,21 +66,13 @@ impl Node {
     /// A connection has ended.
     pub(crate) fn forget_older(&self, client: &ClientInfo) {
         if client.is_older.load(Relaxed) {
-            self.keyspace.type_gate().set(Objector::Connection(client.id), None);
+            self.keyspace.type_gate().remove(client.id);
         }
     }
 
     /// Keeps the gate up to date. Call it several times a second, without stripes.
     pub fn tend_type_gate(&self) {
-        let gate = self.keyspace.type_gate();
-        if self.cluster.is_on() {
-            let older = self.cluster.lock().older_node();
-            gate.set(
-                Objector::ClusterNode,
-                older.map(|address| format!("the cluster node {address}")),
-            );
-        }
-        if !gate.is_open() {
+        if !self.keyspace.type_gate().is_open() {
             return;
         }
         self.keyspace
@@ -108,13 +80,11 @@ impl Node {
         self.dismiss_older_readers();
     }
 
-    /// This node's master has opened the gate, although older replicas or followers read from this node.
+    /// This node's master has opened the gate, although replicas or followers without these types read from this node.
     fn dismiss_older_readers(&self) {
         let gate = self.keyspace.type_gate();
-        for objector in gate.obstacles().into_keys().filter(|_| gate.is_open()) {
-            if let Objector::Connection(id) = objector
-                && let Some(client) = self.clients.get(id).filter(|it| it.replica.load(Relaxed))
-            {
+        for id in gate.obstacles().into_iter().filter(|_| gate.is_open()) {
+            if let Some(client) = self.clients.get(id).filter(|it| it.replica.load(Relaxed)) {
                 self.kill_client(&client);
             }
         }

@@ -41,8 +41,6 @@ pub struct Marks {
     has_events: AtomicBool,
     /// The node belongs to a group with shards, where messages move with their slots.
     has_shards: AtomicBool,
-    /// It has sent `INFO server`, with which the tools of 0.3.0 begin.
-    has_probed: AtomicBool,
 }
 
 impl Marks {
@@ -74,12 +72,6 @@ impl Marks {
 
     pub(crate) fn has_shards(&self) -> bool {
         self.has_shards.load(Relaxed)
-    }
-
-    pub(crate) fn note_info(&self, args: &Args<'_>) {
-        if args.iter().eq([&b"INFO"[..], b"server"]) {
-            self.has_probed.store(true, Relaxed);
-        }
     }
 
     pub(crate) fn set_listening(&self, listens: bool) {

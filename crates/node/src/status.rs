@@ -10,7 +10,7 @@ mod stats;
 mod walk;
 
 pub(crate) use keysizes::keysizes;
-pub(crate) use memory::{MemoryReport, difference, human_bytes, ratio};
+pub(crate) use memory::{MemoryReport, difference, ratio};
 pub(crate) use walk::{KeyspaceWalk, LastSums};
 
 use crate::command::REDIS_VERSION;

@@ -147,7 +147,7 @@ struct Target {
     #[arg(long, global = true, conflicts_with = "host")]
     dir: Option<PathBuf>,
     /// The group's password; REDOUBT_PASSWORD is safer
-    #[arg(short = 'a', long = "pass", alias = "password", value_name = "PASSWORD", global = true)]
+    #[arg(short = 'a', long = "pass", value_name = "PASSWORD", global = true)]
     pass: Option<String>,
     /// Its user
     #[arg(long, value_name = "USER", global = true)]
@@ -163,13 +163,13 @@ struct Target {
     #[arg(long, global = true)]
     check_name: bool,
     /// Trust these CA certificates; implies --tls
-    #[arg(long, alias = "tls-ca-cert-file", value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true)]
     cacert: Option<String>,
     /// The client certificate, if the machines ask for one
-    #[arg(long, alias = "tls-cert-file", value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true)]
     cert: Option<String>,
     /// Its private key
-    #[arg(long, alias = "tls-key-file", value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true)]
     key: Option<String>,
 }
 

@@ -1,7 +1,7 @@
 //! Which routers have clients on a master, so that its successor can wait for them before it counts clients.
 //!
 //! A master logs its *roster* of routers whenever that changes. After a change of master, each router brings its clients to the new
-//! master and then reports that. The record has a prefix of its own, so releases before 0.5.0 ignore it and keep their tables.
+//! master and then reports that. The record has a prefix of its own.
 //!
 //! Invariant: a count waits only for routers that were on the last roster and are not known to be gone, and for at most [`WAIT_MS`].
 //!
@@ -24,7 +24,7 @@ const SILENT_MS: u64 = 3000;
 const EARLY_MS: u64 = 1000;
 /// Further routers count as [`UNNAMED`].
 const ROSTER_MAX: usize = 1024;
-/// Stands for all routers that cannot report: those of older releases, and those without channels.
+/// Stands for all routers that cannot report: those without channels.
 pub const UNNAMED: u64 = 0;
 
 /// The routers of one master.

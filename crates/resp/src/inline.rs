@@ -12,16 +12,17 @@ impl std::fmt::Display for UnbalancedQuotes {
 
 impl std::error::Error for UnbalancedQuotes {}
 
-/// Splits a line into words. `"…"` knows `\n \r \t \b \a \\ \" \xHH`, `'…'` only `\'`.
+/// Splits a line into words. `"…"` knows `\n \r \t \b \a \\ \" \xHH`, `'…'` only `\'`. A zero byte ends the line.
 /// Source: redis 7.0 `sds.c:sdssplitargs` (behaviour).
 pub fn split_args(line: &[u8]) -> Result<Vec<Vec<u8>>, UnbalancedQuotes> {
+    let line = &line[..memchr::memchr(0, line).unwrap_or(line.len())];
     let mut words = Vec::new();
     let mut at = 0;
     loop {
         while line.get(at).is_some_and(|&b| is_blank(b)) {
             at += 1;
         }
-        if at >= line.len() || line[at] == 0 {
+        if at >= line.len() {
             return Ok(words);
         }
         let mut word = Vec::new();
@@ -34,8 +35,8 @@ pub fn split_args(line: &[u8]) -> Result<Vec<Vec<u8>>, UnbalancedQuotes> {
                     }
                     break;
                 }
-                0 => break,
-                b if is_blank(b) => break,
+                // A vertical tab or form feed is skipped before a word, but does not end one.
+                b' ' | b'\n' | b'\r' | b'\t' => break,
                 b => {
                     word.push(b);
                     at += 1;
@@ -135,6 +136,7 @@ mod tests {
         assert_eq!(split("  a  b\t").unwrap(), ["a", "b"]);
         assert_eq!(split(r#""a b" 'c "d' "" x"#).unwrap(), ["a b", "c \"d", "", "x"]);
         assert_eq!(split(r#""\x41\n\"" 'it\'s'"#).unwrap(), ["A\n\"", "it's"]);
+        assert_eq!(split("\x0ba\x0cb 'c'\x0bd 'e'\0f").unwrap(), ["a\x0cb", "c", "d", "e"]);
         assert!(split("\"a").is_err());
         assert!(split("\"a\"b").is_err());
     }

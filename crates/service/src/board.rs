@@ -46,8 +46,7 @@ impl Board {
     pub fn current_card(&self) -> Arc<Card> {
         let mut card = Arc::clone(&self.published.card);
         if self.disk.hangs() {
-            Arc::make_mut(&mut card).health.vitals.get_or_insert_default().disk_error =
-                self.disk.error();
+            Arc::make_mut(&mut card).health.vitals.disk_error = self.disk.error();
         }
         card
     }

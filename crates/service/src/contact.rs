@@ -57,9 +57,6 @@ pub fn ask(client: &mut Client, request: &Request) -> Result<Option<Card>, Failu
     let error = text(&reply).to_ascii_lowercase();
     match &reply {
         Value::Error(_) if error.contains("unknown") && error.contains("subcommand") => Ok(None),
-        Value::Error(_) if error.contains("shardexchange") => {
-            Err(Failure::other("its release has no shards"))
-        }
         Value::Error(_) if error.contains("unknown command") => {
             Err(Failure::other("that is not a Sentinel port"))
         }
@@ -162,6 +159,7 @@ impl Caller {
         };
         let asked = boot_ms();
         match ask(client, &Request::exchange(card))? {
+            Some(card) if !card.me.has_module_types => Ok(Answer::OlderRelease),
             Some(card) => {
                 if let Some(clock) = card.clock.and_then(|told| PeerClock::read(asked, told)) {
                     let _ = self.events.send(Event::Clock(card.me.id, clock));

@@ -6,7 +6,6 @@ use crate::contact::{self, Caller};
 use crate::disk::DiskProbe;
 use crate::moving::Moving;
 use crate::observe::Observer;
-use crate::options::ACK_TIMEOUT;
 use crate::orders::Orders;
 use crate::reload::Reload;
 use crate::repair::Repair;
@@ -202,7 +201,7 @@ impl Driver {
                 server::io::tls::reload(&self.tls, &self.options.config);
                 roles.signal(Signal::Reload);
             }
-            reload.describe(health.vitals.get_or_insert_default());
+            reload.describe(&mut health.vitals);
         }
         if let Some(data) = &roles.data {
             let machines = self.saved().roster.as_ref().map_or(1, |it| it.active().count());
@@ -250,11 +249,7 @@ impl Driver {
         let node = roles.node();
         if let Some(node) = node.filter(|_| std::mem::take(&mut self.has_new_users)) {
             self.controller.note_users(logins::users_stamp(node), logins::of_node(node));
-            let is_set = node
-                .group_settings()
-                .image()
-                .is_some_and(|it| it.directives.contains_key(ACK_TIMEOUT));
-            node.ha().set_drops_limping(self.options.skips_slow_replicas.unwrap_or(!is_set));
+            node.ha().set_drops_limping(self.options.skips_slow_replicas);
         }
         Readings {
             now: now(),
@@ -323,9 +318,6 @@ impl Driver {
                 }
             }
             Action::ExtendBacklog(is_on) => node.for_each(|it| it.extend_backlog(is_on)),
-            Action::SetOlderMachine(name) => node.for_each(|it| {
-                it.keyspace().type_gate().set(keyspace::Objector::Machine, name.clone())
-            }),
             Action::SetCutOff(is_on) => {
                 roles.router.iter().for_each(|it| it.role().set_cut_off(is_on))
             }

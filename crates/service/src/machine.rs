@@ -160,7 +160,6 @@ fn formation(options: &Options, saved: Saved, place: Option<Place>) -> Formation
         port: options.port,
         data_port: options.data_port,
         sentinel_port: options.sentinel_port,
-        has_module_types: true,
         place,
         ..Machine::default()
     };

@@ -112,12 +112,8 @@ impl Moving {
             if roster.source().is_some()
                 || own.is_some_and(|own| own == server || Some(own) == known)
             {
-                let access = access::Access::new(
-                    own.or(known).unwrap_or(server),
-                    &self.options,
-                    &self.tls,
-                    roster.has_guarded_move,
-                )?;
+                let access =
+                    access::Access::new(own.or(known).unwrap_or(server), &self.options, &self.tls)?;
                 self.follower = Some(Follower::start(
                     &self.options,
                     &self.tls,

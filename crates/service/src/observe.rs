@@ -51,7 +51,7 @@ impl Observer {
                 self.watch_ports(now, &report.status, &others);
             }
         }
-        let vitals = health.vitals.get_or_insert_default();
+        let vitals = &mut health.vitals;
         let failing = formation.member_cards().into_iter().filter(|it| !it.health.can_save());
         self.disk.note_failing(
             failing.map(|it| it.me.id).filter(|id| *id != formation.me().id).collect(),
@@ -102,7 +102,6 @@ fn of_data(data: &server::data::Server) -> Health {
         is_sync: status.is_sync,
         is_member: sync.is_some_and(|it| it.is_member),
         has_record: status.has_record,
-        holds_module_types: node.keyspace().type_gate().is_open(),
         copies: sync.map_or(0, |it| it.copies as u64),
         min_copies: sync.map_or(0, |it| it.record.minimum() as u64),
         voters: sync.map_or(0, |it| it.record.voters.len() as u64),
@@ -117,11 +116,11 @@ fn of_data(data: &server::data::Server) -> Health {
         settings: RECORD_SETTINGS.iter().filter_map(shown).collect(),
         offset: status.offset,
         trouble: sync.map(|it| it.trouble.clone()).unwrap_or_default(),
-        vitals: Some(Vitals {
+        vitals: Vitals {
             incarnation: sync.map_or(0, |it| it.incarnation),
             limping: sync.map(|it| it.limping.clone()).unwrap_or_default(),
             ..vitals_of(node, sync.map(|it| &it.record))
-        }),
+        },
         ..Health::default()
     }
 }

@@ -23,9 +23,6 @@ use std::time::Duration;
 use textfile::TimeUnit::{Millis, Seconds};
 use topology::{Address, Login};
 
-/// Whoever sets this directive has said how long writes wait for a replica, so by default a slow one is not removed earlier.
-pub(crate) const ACK_TIMEOUT: &str = "sync-ack-timeout";
-
 /// The text of `--help`.
 pub const USAGE: &str = "\
 Usage: redoubt node [FILE] --peers HOST,HOST,HOST [--OPTION VALUE ...]
@@ -52,7 +49,6 @@ Moving in:
   --adopt                       Begin with the files that Redis has left in --dir, or empty if there are none
   --from-ca-cert-file FILE      The CA of a rediss:// source [default: the group's, or the system's]
   --from-check-name yes|no      Its certificate must have its name [default: yes with the system's CAs]
-  --from-hide-scripts yes|no    SCRIPT EXISTS denies scripts that only the source has, so clients load them again [default: yes]
 
 Shards:
   --shards N                    Found N shards of three machines each. Further machines are spares
@@ -83,12 +79,12 @@ TLS and logins:
 
 Failover and upkeep:
   --down-after-milliseconds MS  How long the master may be silent; `auto` begins at 500 and adapts
-                                [default: auto; in a group founded before 0.5.0, 1000]
+                                [default: auto]
   --skip-slow-replicas yes|no   Stop waiting for a replica that falls behind another
-                                [default: yes, unless sync-ack-timeout has been set]
+                                [default: yes]
   --error-grace MS              How long it may be stuck in a command [default: 30000]
   --isolation-timeout SECONDS   Close the client port after this long without a master and most machines; 0 for never
-                                [default: 10; in a group founded by 0.2.0, never]
+                                [default: 10]
   --shutdown-notice SECONDS     How long it serves on after SIGTERM, if /readyz is polled [default: 5]
   --verify-interval SECONDS     How often the copies are compared; 0 for never [default: 86400]
 
@@ -120,7 +116,6 @@ const OWN: &[&str] = &[
     "from",
     "from-ca-cert-file",
     "from-check-name",
-    "from-hide-scripts",
     "physical-host",
     "adopt",
     "password",
@@ -180,8 +175,6 @@ pub struct Options {
     pub replace_after_secs: u64,
     pub from: Option<Source>,
     pub from_ca_file: Option<String>,
-    /// `from-hide-scripts`
-    pub hides_source_scripts: bool,
     /// `physical-host`
     pub physical_host: Option<String>,
     /// `from-check-name`
@@ -209,10 +202,8 @@ pub struct Options {
     pub has_save: bool,
     /// `shutdown-on-sigterm` or `shutdown-on-sigint` was given.
     pub has_signal_flags: bool,
-    /// `skip-slow-replicas`, or `no` if only `sync-ack-timeout` is given.
-    pub skips_slow_replicas: Option<bool>,
+    pub skips_slow_replicas: bool,
     pub down_after_ms: Option<u64>,
-    pub is_down_after_auto: bool,
     pub error_grace_ms: u64,
     pub backup_to: Option<String>,
     /// Each `backup-NAME` as the argument `--NAME=VALUE` of `redoubt backup follow`.
@@ -281,7 +272,6 @@ impl Options {
             from_ca_file: sources
                 .get("from-ca-cert-file")
                 .map(|path| os::folder().join(path).to_string_lossy().into()),
-            hides_source_scripts: sources.yes_or_no("from-hide-scripts").unwrap_or(true),
             physical_host: sources.get("physical-host").map(topology::printable),
             checks_source_name: sources.yes_or_no("from-check-name"),
             adopts: sources.yes_or_no("adopt").unwrap_or(false),
@@ -307,15 +297,12 @@ impl Options {
             has_signal_flags: ["shutdown-on-sigterm", "shutdown-on-sigint"]
                 .into_iter()
                 .any(|name| loaded.given.contains_key(name)),
-            skips_slow_replicas: sources
-                .yes_or_no("skip-slow-replicas")
-                .or(loaded.given.contains_key(ACK_TIMEOUT).then_some(false)),
+            skips_slow_replicas: sources.yes_or_no("skip-slow-replicas").unwrap_or(true),
             down_after_ms: if is_down_after_auto {
                 None
             } else {
                 sources.time(DOWN_AFTER, Millis, 1)
             },
-            is_down_after_auto,
             error_grace_ms: sources.time("error-grace", Millis, 1).unwrap_or(30_000),
             backup_to: text("backup-to"),
             backup_args: OWN.iter().copied().filter_map(backup_arg).collect(),
@@ -435,7 +422,6 @@ impl Options {
             local_host: self.local(0).host,
             is_bound: self.source().is_some(),
             down_after_ms: self.down_after_ms,
-            is_down_after_auto: self.is_down_after_auto,
             isolation_secs: self.isolation_timeout_secs,
             verify_interval_secs: self.verify_interval_secs,
             replace_after_secs: self.replace_after_secs,

@@ -11,11 +11,10 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
-/// A number with the words that follow it, in a line that scripts match. Those know only the plural, so only a terminal gets the singular.
+/// A number with the words that follow it, where [`plural`] cannot form them: "1 key has", "2 keys have".
 pub fn counted(count: impl std::fmt::Display, one: &str, many: &str) -> String {
-    let (count, is_terminal) =
-        (count.to_string(), std::io::IsTerminal::is_terminal(&std::io::stdout()));
-    format!("{count} {}", if count == "1" && is_terminal { one } else { many })
+    let count = count.to_string();
+    format!("{count} {}", if count == "1" { one } else { many })
 }
 
 /// A number with its noun: "1 key", "0 keys", "2 copies". The noun's plural must be regular.
@@ -25,6 +24,18 @@ pub fn plural(count: impl std::fmt::Display, noun: &str) -> String {
         _ if count == "1" => format!("1 {noun}"),
         Some(stem) => format!("{count} {stem}ies"),
         None => format!("{count} {noun}s"),
+    }
+}
+
+/// Bytes with a unit and two decimals, as `used_memory_human` shows them.
+/// Source: redis 7.0 `util.c:bytesToHuman`.
+pub fn human_bytes(bytes: u64) -> String {
+    match (bytes.max(1).ilog2() / 10).min(5) {
+        0 => format!("{bytes}B"),
+        power => {
+            let unit = ["K", "M", "G", "T", "P"][power as usize - 1];
+            format!("{:.2}{unit}", bytes as f64 / (1u64 << (10 * power)) as f64)
+        }
     }
 }
 
@@ -40,12 +51,7 @@ pub fn shell_word(text: &str) -> String {
 /// SHA-256 in hexadecimal digits, as ACL rules have it.
 pub fn password_hash(password: &[u8]) -> String {
     use sha2::Digest;
-    use std::fmt::Write;
-    sha2::Sha256::digest(password).iter().fold(String::with_capacity(64), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(sha2::Sha256::digest(password))
 }
 
 /// Database numbers as `--spread` takes them: `0,2` or `none`.
@@ -61,6 +67,13 @@ mod tests {
         let texts = [(0, "key"), (1, "key"), (11, "key"), (1, "copy"), (2, "copy"), (2, "day")];
         let texts = texts.map(|(count, noun)| super::plural(count, noun));
         assert_eq!(texts, ["0 keys", "1 key", "11 keys", "1 copy", "2 copies", "2 days"]);
+    }
+
+    #[test]
+    fn sizes_look_as_in_redis() {
+        let sizes = [0, 1023, 1024, 1536, 1 << 20, 25_276_063_744, 3 << 40, 5 << 50];
+        let texts = ["0B", "1023B", "1.00K", "1.50K", "1.00M", "23.54G", "3.00T", "5.00P"];
+        assert_eq!(sizes.map(super::human_bytes), texts);
     }
 
     #[test]

@@ -46,34 +46,12 @@ impl TimeUnit {
     }
 }
 
-/// Whole numbers with units, from the largest unit down. Fractions are refused, since `20.000ms` has two readings.
+/// Fractions are refused, since `20.000ms` has two readings.
 fn micros(text: &str) -> Option<u64> {
-    const SECOND: u64 = TimeUnit::Seconds as u64;
-    let (mut rest, mut total, mut previous) = (text.trim(), 0u64, u64::MAX);
-    let mut take = |is_part: fn(&u8) -> bool| {
-        let (part, after) = rest.split_at(rest.bytes().take_while(is_part).count());
-        rest = after.trim_start();
-        (part, rest.is_empty())
-    };
-    loop {
-        let count: u64 = take(u8::is_ascii_digit).0.parse().ok()?;
-        let (unit, is_last) = take(u8::is_ascii_alphabetic);
-        let unit = match &*unit.to_ascii_lowercase() {
-            "us" => 1,
-            "ms" => 1000,
-            "s" | "sec" | "second" | "seconds" => SECOND,
-            "m" | "min" | "minute" | "minutes" => 60 * SECOND,
-            "h" | "hour" | "hours" => 3600 * SECOND,
-            "d" | "day" | "days" => 86_400 * SECOND,
-            "w" | "week" | "weeks" => 7 * 86_400 * SECOND,
-            _ => return None,
-        };
-        total = total.checked_add(count.checked_mul(unit)?).filter(|_| unit < previous)?;
-        previous = unit;
-        if is_last {
-            return Some(total);
-        }
-    }
+    let text = Some(text.trim().to_ascii_lowercase()).filter(|it| !it.contains(['.', ',', ':']))?;
+    let span = jiff::fmt::friendly::SpanParser::new().parse_span(&text).ok()?;
+    let nanos = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?.as_nanos();
+    u64::try_from(nanos / 1000).ok().filter(|_| nanos % 1000 == 0)
 }
 
 #[cfg(test)]
@@ -82,10 +60,28 @@ mod tests {
 
     #[test]
     fn durations_are_converted_exactly_or_refused() {
-        for (text, ms) in [("7", 7), ("5s", 5000), ("1h30m", 5_400_000), ("2 Min 5ms", 120_005)] {
+        for (text, ms) in [
+            ("7", 7),
+            ("5s", 5000),
+            ("1w 1d", 691_200_000),
+            ("1h30m", 5_400_000),
+            ("2 Min 5ms", 120_005),
+        ] {
             assert_eq!(Millis.parse(text, 0..=u64::MAX), Ok(ms), "{text}");
         }
-        for text in ["", "s", "500ms", "1.5s", "1m30", "1s1m", "1mo", "-5s", "2h", "99999999999w"] {
+        for text in [
+            "",
+            "s",
+            "500ms",
+            "1.5s",
+            "1m30",
+            "1s1m",
+            "1mo",
+            "-5s",
+            "2h",
+            "1:00:00",
+            "99999999999w",
+        ] {
             assert!(Seconds.parse(text, 0..=3600).is_err(), "{text}");
         }
     }

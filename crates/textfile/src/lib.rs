@@ -1,6 +1,6 @@
 //! The reader for text that people write: configuration, ACL, secret and command files.
 //!
-//! [`decode`] undoes how a file was saved (byte order mark, UTF-16, line endings). Characters that
+//! [`decode`] undoes how a file was saved (UTF-8 or UTF-16 by its byte order mark, and line endings). Characters that
 //! only look like syntax, such as a non-breaking space, may be part of a password or a file name,
 //! so callers follow one rule: a line that is valid as written keeps its meaning and gets a warning
 //! ([`lookalike`]), and only an invalid line is retried after [`repair`]. A line goes through

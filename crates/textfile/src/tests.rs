@@ -22,9 +22,8 @@ fn encodings_and_line_endings_give_the_same_text() {
             ["\n", "\r\n", "\r", "\r\r\n"].iter().flat_map(|e| [(e, ""), (e, "\u{feff}")])
         {
             let text = format!("{bom}{}", clean.replace('\n', ending));
-            for saved in
-                [utf16(&text, u16::to_le_bytes), utf16(&text, u16::to_be_bytes), text.into()]
-            {
+            let wide = [u16::to_le_bytes, u16::to_be_bytes].map(|order| utf16(&text, order));
+            for saved in wide.into_iter().filter(|_| !bom.is_empty()).chain([text.into()]) {
                 assert_eq!(decode(&saved).unwrap(), clean.as_bytes(), "{saved:?}");
                 assert_eq!(lines(&streamed(&saved)), lines(clean.as_bytes()), "{saved:?}");
             }
@@ -43,10 +42,13 @@ fn values_are_not_changed() {
 }
 
 #[test]
-fn mixed_encodings_are_refused() {
-    let wide = utf16("\u{feff}port 1\n# end", u16::to_le_bytes);
-    for parts in [[&b"hz 1\n"[..], &wide], [&wide, b"\nhz 1\n"], [&wide, b"\nhz 11\n"]] {
-        let error = decode(&parts.concat()).unwrap_err().to_string();
+fn utf16_without_a_mark_is_refused() {
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        for wide in ["port 1\n", "\nport 1\n"].map(|text| utf16(text, order)) {
+            assert!(decode_stream(&wide[..]).is_err_and(|it| it.to_string().contains("UTF-16")));
+        }
+        let appended = [&b"hz 1\n"[..], &utf16("port 1\n", order)].concat();
+        let error = decode(&appended).unwrap_err().to_string();
         assert!(error.starts_with("line 2") && error.contains("UTF-16"), "{error}");
     }
 }

@@ -49,3 +49,6 @@ pub use sync::{Problem, SyncStatus, VoterStatus};
 pub use unsupported::{Unsupported, replicates_json_alike};
 pub use url::Url;
 pub use watcher::{Watcher, current_master};
+
+/// Tells a data node that the connection is a router's. Unless the word is repeated, release 0.5.0 refuses its JSON and Bloom commands.
+pub const ROUTER_HELLO: [&str; 4] = ["HELLO", "2", "ROUTER", "ROUTER"];

@@ -145,8 +145,8 @@ impl Trust {
 
     /// The trust in a sentinel that a sentinel with this trust lists for `master`.
     ///
-    /// Sentinels learn of each other from hellos. On Redis and 0.1.0, any client that may publish can forge one. Later releases refuse
-    /// that, and only they show `node-id`. The peers of a sentinel that needs no login need none either.
+    /// Sentinels learn of each other from hellos. On Redis and Valkey, any client that may publish can forge one. Redoubt refuses
+    /// that, and only it shows `node-id`. The peers of a sentinel that needs no login need none either.
     pub fn for_peer(self, needs_login: bool, master: &Instance) -> Trust {
         match needs_login {
             false => Trust::Hearsay,

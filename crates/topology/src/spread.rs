@@ -20,7 +20,7 @@ pub fn parse(text: &str) -> Result<BTreeSet<u16>, String> {
 /// Makes a connection's walks over database 0 include the whole databases. It needs no permission.
 pub const WALK_EVERYTHING: [&str; 4] = ["HELLO", "2", "SETNAME", stdx::STORED_NAMES_CLIENT];
 
-/// The field of INFO server with the number of databases. Release 0.3.0 lacks it.
+/// The field of INFO server with the number of databases.
 pub const COUNT_FIELD: &str = "group_databases";
 
 /// The whole databases of a node's group, each with its slot. There are none without shards.

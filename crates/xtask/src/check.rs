@@ -166,7 +166,7 @@ pub fn test(options: &Options) -> Result<ExitCode> {
                 steps.prepare("build of the drivers", || Build::Checked.program("drivers"));
             }
             if any(&[Upgrade]) {
-                steps.prepare("build of the releases", release::binaries);
+                steps.prepare("build of the last release", release::binary);
             }
         },
     );

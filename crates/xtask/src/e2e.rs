@@ -83,10 +83,10 @@ pub fn run_on(binary: &Path) -> Result<(Counts, bool)> {
     counted(&mut command)
 }
 
-/// The rolling upgrades from the released binaries, each given with its variable.
-pub fn run_upgrades(released: Vec<(String, PathBuf)>) -> Result<(Counts, bool)> {
+/// The rolling upgrades from the last release's binary.
+pub fn run_upgrades(released: PathBuf) -> Result<(Counts, bool)> {
     let mut command = pytest()?;
-    command.args(["-m", "upgrade", "-n", "2"]).envs(released);
+    command.args(["-m", "upgrade", "-n", "2"]).env(crate::release::variable(), released);
     run_against(&mut command, "redoubt")
 }
 

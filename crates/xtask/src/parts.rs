@@ -153,12 +153,12 @@ impl Part {
             Storm => {
                 count([run::must(builds::drivers()?().args(["storm", "--seed=1", "--seconds=0"]))])
             }
-            Upgrade => match release::binaries()? {
+            Upgrade => match release::binary()? {
                 Some(released) => e2e::run_upgrades(released),
                 None => skip(&format!(
-                    "needs the commits {} in the git history, or their binaries in {}",
-                    release::COMMITS.join(" and "),
-                    release::COMMITS.map(release::variable).join(" and ")
+                    "needs the commit {} in the git history, or its binary in {}",
+                    release::COMMIT,
+                    release::variable()
                 )),
             },
             Packages if !e2e::have("dpkg-shlibdeps") => skip("needs Debian's dpkg-dev"),

@@ -25,8 +25,8 @@ class Life:
         self.world, self.shape, self.seed, self.first_kind, self.skipped = world, shape, seed, first_kind, skipped
         self.fleet, self.rng, self.serials = Fleet(world), random.Random(seed), itertools.count(1)
         self.machines, self.passwords = self.fleet.machines, self.fleet.passwords
-        # A move's source and the older releases have no JSON.
-        has_documents = shape != "move" and first_kind == PRODUCT
+        # A move's source has no JSON.
+        has_documents = shape != "move"
         self.clients, self.backups = Clients(self.fleet, seed, has_documents), Backups(self.fleet)
         # Former logins, each a user and a password.
         self.overlapping, self.revoked = [], []
@@ -82,9 +82,6 @@ class Life:
 
     def disturb(self, *machines):
         """Until the end of the step, the clients of these machines may notice."""
-        # The machines of older releases do not keep the log that the archive lacks.
-        if set(machines) == set(self.machines) and any(it.kind != PRODUCT for it in machines):
-            self.backups.wait_past(self.backups.moments[-1].time)
         self.clients.disturbed.update(machines)
         if not self.is_redundant() and any(self.is_needed(machine) for machine in machines):
             self.clients.disturbed.update(self.machines)

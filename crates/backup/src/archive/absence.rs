@@ -3,7 +3,7 @@
 //! Two equal claims suggest that a slot stayed in place between them, but it may have left and returned.
 //! Invariant: if that is possible, either the keys of all masters count for that period, or it is a gap.
 //!
-//! A master of release 0.5.0 or later marks in its stream each slot that it gains. For other masters the config epochs tell:
+//! A Redoubt master marks in its stream each slot that it gains. For other masters the config epochs tell:
 //! whoever gains a slot must have a higher epoch than the last owner, and whoever needs a higher one takes the next unused number.
 
 use serde::{Deserialize, Serialize};

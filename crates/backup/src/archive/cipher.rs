@@ -27,9 +27,7 @@ impl Key {
         std::fs::File::open(path)
             .and_then(|file| file.take(2 * *KEY_FILE_BYTES.end() as u64).read_to_end(&mut bytes))
             .with_context(|| format!("cannot read the key file {}", path.display()))?;
-        let is_text = |text: &Vec<u8>| text.trim_ascii().iter().all(u8::is_ascii_graphic);
-        let text = textfile::decode(&bytes).ok().filter(is_text);
-        Key::new(text.unwrap_or(bytes).trim_ascii())
+        Key::new(ascii_key(&bytes).unwrap_or(bytes).trim_ascii())
     }
 
     pub(crate) fn new(secret: &[u8]) -> Result<Key> {
@@ -52,6 +50,28 @@ impl Key {
         let key = UnboundKey::new(&AES_256_GCM, &expand(b"redoubt-backup data"));
         (LessSafeKey::new(key.expect("it has 256 bits")), expand(b"redoubt-backup check"))
     }
+}
+
+/// The one word of a key file that is ASCII text, however the file was saved.
+///
+/// This is part of the archive's format: a change would give some key file another key.
+fn ascii_key(bytes: &[u8]) -> Option<Vec<u8>> {
+    let from_utf16 = |order: fn([u8; 2]) -> u16| match bytes.as_chunks() {
+        (units, []) => String::from_utf16(&Vec::from_iter(units.iter().copied().map(order))).ok(),
+        _ => None,
+    };
+    let mut text = match bytes {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => from_utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => from_utf16(u16::from_be_bytes),
+        _ => String::from_utf8(bytes.into()).ok(),
+    }?;
+    // Padding, and the end-of-file mark that `copy` appends on Windows.
+    while text.ends_with('\0') || text.ends_with("\n\x1a") {
+        text.pop();
+    }
+    let lines = text.split(['\r', '\n']).map(|line| line.trim_start_matches('\u{feff}'));
+    let word = Vec::from_iter(lines).join("\n").trim_ascii().as_bytes().to_vec();
+    word.iter().all(u8::is_ascii_graphic).then_some(word)
 }
 
 fn nonce(number: u64, is_last: bool) -> Nonce {
@@ -150,5 +170,31 @@ impl<R: Read> Read for Decryptor<R> {
             self.number += 1;
         }
         self.chunk.read(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ascii_key;
+
+    #[test]
+    fn a_text_key_is_the_same_however_it_was_saved() {
+        for text in [
+            "key",
+            " key\r\n",
+            "\u{feff}key\r",
+            "\u{feff}\n\u{feff}key\n\u{feff}",
+            "key\r\n\x1a\0\0",
+        ] {
+            let wide = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect();
+            for saved in [text.into(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
+                let saved: Vec<u8> = saved;
+                assert_eq!(ascii_key(&saved).unwrap(), b"key", "{saved:?}");
+            }
+        }
+        for binary in [&b"a\r\nb"[..], b"a\0b", b"key\x1a", b"\xff\xfek\0e", "cl\u{e9}".as_bytes()]
+        {
+            assert_eq!(ascii_key(binary), None, "{binary:?}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use anyhow::{Context, Result, bail, ensure};
-use stdx::counted;
+use stdx::{counted, plural};
 use structures::Entry;
 
 use super::compare::Keys;
@@ -69,7 +69,7 @@ impl Copy {
         if plan.mode == Mode::Skip && plan.extra > 0 {
             say!(
                 "The target also has {} that the source lacks; --replace deletes them.",
-                counted(plan.extra, "key", "keys")
+                plural(plan.extra, "key")
             );
         }
         // The process ends, which frees millions of keys faster.

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use anyhow::{Context, Result, ensure};
 use resp::Value;
-use stdx::counted;
+use stdx::plural;
 use structures::Entry;
 use topology::{items, printable, spread, text};
 
@@ -88,14 +88,14 @@ impl Live {
         ensure!(
             unsupported.count == 0 || self.skips_unsupported,
             "the source has {} of types that Redoubt lacks. --skip-unsupported leaves them behind:\n{unsupported}",
-            counted(unsupported.count, "key", "keys")
+            plural(unsupported.count, "key")
         );
         left.push("users, settings and cached scripts".into());
         left.iter().for_each(|what| say!("Leave:   {what}"));
         if unsupported.count > 0 {
             say!(
                 "Leave:   {} of types that Redoubt lacks:\n{unsupported}",
-                counted(unsupported.count, "key", "keys")
+                plural(unsupported.count, "key")
             );
         }
         Ok(Rebuilt {
@@ -159,12 +159,8 @@ fn read_libraries(
     }
     let count = dataset.extras.libraries.len();
     let is_left = count > 0 && !filter.is_everything();
-    Ok(is_left.then(|| {
-        format!(
-            "{}, because of --db or --match",
-            counted(count, "function library", "function libraries")
-        )
-    }))
+    Ok(is_left
+        .then(|| format!("{}, because of --db or --match", plural(count, "function library"))))
 }
 
 fn search_indexes(pipeline: &mut Pipeline) -> Result<Option<String>> {

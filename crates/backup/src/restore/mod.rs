@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use stdx::counted;
+use stdx::{counted, plural};
 use structures::ValueRef;
 
 pub use archived::Archived;
@@ -120,7 +120,7 @@ impl Restore {
                 .sizes
                 .iter()
                 .map(|(place, keys)| {
-                    format!("{} in database {}", counted(keys, "key", "keys"), place.number())
+                    format!("{} in database {}", plural(keys, "key"), place.number())
                 })
                 .collect();
             let held = if sizes.is_empty() {
@@ -155,7 +155,7 @@ impl Restore {
         let state = self.rebuild(real_databases.then(Naming::default), Default::default())?;
         let keys = file::write(&state, path, &key_progress())
             .with_context(|| format!("cannot write {shown}"))?;
-        say!("Wrote {} to {shown}.", counted(keys, "key", "keys"));
+        say!("Wrote {} to {shown}.", plural(keys, "key"));
         // The process ends, which frees millions of keys faster.
         std::mem::forget(state);
         Ok(())
@@ -248,13 +248,9 @@ impl Restore {
         drop(progress);
         let done = if self.is_copy() { "Copied" } else { "Restored" };
         if plan.replaces() {
-            say!(
-                "{done} {} and deleted {}.",
-                counted(outcome.written, "key", "keys"),
-                outcome.deleted
-            );
+            say!("{done} {} and deleted {}.", plural(outcome.written, "key"), outcome.deleted);
         } else {
-            say!("{done} {}.", counted(outcome.written, "key", "keys"));
+            say!("{done} {}.", plural(outcome.written, "key"));
             if let Mode::Merge(_) = plan.mode {
                 say!(
                     "Merged {} list elements. Any others are still queued, or were merged by an earlier run.",
@@ -300,9 +296,9 @@ fn persist<T>(
 }
 
 fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bool) {
-    say!("Add:     {} that the target lacks", counted(plan.missing, "key", "keys"));
+    say!("Add:     {} that the target lacks", plural(plan.missing, "key"));
     if plan.replaces() {
-        say!("Replace: {} that it has", counted(plan.present(), "key", "keys"));
+        say!("Replace: {} that it has", plural(plan.present(), "key"));
         let which = |verb| match is_copy {
             true => "that the source lacks".into(),
             false => format!("that did not exist then, or {verb} expired since"),
@@ -328,7 +324,7 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
         say!("Hint:    lists are among them; --merge puts their old elements back");
     }
     if plan.merged > 0 {
-        say!("Merge:   {} that it has", counted(plan.merged, "list", "lists"));
+        say!("Merge:   {} that it has", plural(plan.merged, "list"));
     }
     if let routed @ [_, ..] = &state.routed()[..] {
         say!(
@@ -338,7 +334,7 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
     if let Some(Settings { users, directives }) = settings {
         say!(
             "Set:     {}, and {} had then",
-            counted(directives.len(), "directive", "directives"),
+            plural(directives.len(), "directive"),
             counted(
                 users.len(),
                 "user with the passwords that it",
@@ -351,10 +347,7 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bo
         say!("Omit:    {} expired since", counted(plan.expired, "key that has", "keys that have"));
     }
     if !state.extras.libraries.is_empty() {
-        say!(
-            "Load:    {}",
-            counted(state.extras.libraries.len(), "function library", "function libraries")
-        );
+        say!("Load:    {}", plural(state.extras.libraries.len(), "function library"));
     }
     if !is_copy {
         say!("The restore is not atomic, and jobs that have finished since may return.");
@@ -392,7 +385,7 @@ fn report_skipped(
             (place.number(), key.to_vec())
         })
     };
-    say!("Skipped {} that the target has:", counted(count, "key", "keys"));
+    say!("Skipped {} that the target has:", plural(count, "key"));
     all().take(SKIPPED_SHOWN).for_each(|(db, key)| say!("  db {db} {}", show_key(&key)));
     match file.map(BufWriter::new) {
         Some(mut file) => {

@@ -71,7 +71,7 @@ impl Target {
 fn layout_of_database_0(pipeline: &Pipeline, options: &Options) -> Option<Database> {
     let layouts = pipeline.lanes.iter().filter_map(|lane| {
         let mut client = lane.master.open(options).ok()?.client;
-        client.call_ok(&["HELLO", "2", "ROUTER", "ROUTER"]).ok()?;
+        client.call_ok(&topology::ROUTER_HELLO).ok()?;
         let reply = client.call_ok(&["ROUTER", "LAYOUT", "SPREAD"]).ok()?;
         let counts: Vec<i64> = items(&reply).iter().filter_map(Value::as_i64).collect();
         let [spread_keys, pinned_keys, spreading, pinning, ..] = counts[..] else { return None };

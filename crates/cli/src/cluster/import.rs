@@ -1,11 +1,6 @@
 //! `import`: brings the data of a server that is no cluster node into a cluster.
 //!
-//! As in redis-cli, the source itself sends each key of its database 0 by MIGRATE. With
-//! `--cluster-db`, keys come from several databases and get a new beginning each. MIGRATE cannot
-//! rename, so they go through here: by DUMP and RESTORE, and the source deletes a key only if it has
-//! not changed meanwhile.
-
-use std::collections::BTreeMap;
+//! As in redis-cli, the source itself sends each key of its database 0 by MIGRATE.
 
 use super::check;
 use super::group::{Call, Group, Stop, contains, stop};
@@ -19,8 +14,6 @@ use crate::shell::{Options, ask_password};
 
 /// Keys asked for at a time.
 const SCAN_COUNT: i64 = 1000;
-/// Keys on their way at a time: few enough to fit into memory when they are big.
-const BATCH: usize = 50;
 
 /// Runs the command.
 pub fn run(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
@@ -57,18 +50,7 @@ pub fn run(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
     let owners = owners(&group);
     let mut import = Import { call, tool, name: from, options, owners, group: &mut group };
     import.warn_of_losses()?;
-    let interrupt = Interrupt::watch();
-    if call.cluster.databases.is_empty() {
-        return import.database(0, None, &interrupt);
-    }
-    for (db, prefix) in &call.cluster.databases {
-        let number = db.to_string();
-        if let Answer::Error(text) = import.tool.ask(&[b"SELECT", number.as_bytes()])? {
-            return Err(import.refused(&text));
-        }
-        import.database(*db, Some(prefix), &interrupt)?;
-    }
-    Ok(())
+    import.database(&Interrupt::watch())
 }
 
 /// Which member owns which slot.
@@ -79,9 +61,6 @@ fn owners(group: &Group) -> Vec<usize> {
     }
     owners
 }
-
-/// A key that was sent to a node, and its value.
-type Sent = (Vec<u8>, Vec<u8>);
 
 struct Import<'a> {
     call: &'a Call<'a>,
@@ -104,11 +83,6 @@ impl Import<'_> {
     fn warn_of_losses(&mut self) -> Result<(), Stop> {
         const REMEDY: &str =
             "`redoubt backup restore FILE.rdb --to HOST:PORT` keeps databases and functions.";
-        for (db, prefix) in &self.call.cluster.databases {
-            if *db != 0 && !prefix.starts_with(b"{redoubt-db") {
-                eprintln!("Warning: database {db} is merged into database 0. {REMEDY}");
-            }
-        }
         // A dump without libraries has only its version and checksum.
         if matches!(self.tool.ask(&[b"FUNCTION", b"DUMP"])?, Answer::Bulk(dump) if dump.len() > 10)
         {
@@ -121,19 +95,14 @@ impl Import<'_> {
         self.owners[usize::from(stdx::key_hash_slot(key))]
     }
 
-    /// Imports one database: as it is, or with a prefix before each key.
-    fn database(
-        &mut self,
-        db: u32,
-        prefix: Option<&Vec<u8>>,
-        interrupt: &Interrupt,
-    ) -> Result<(), Stop> {
+    /// Imports database 0.
+    fn database(&mut self, interrupt: &Interrupt) -> Result<(), Stop> {
         let size = match self.tool.ask(&[b"DBSIZE"])? {
             Answer::Integer(size) => usize::try_from(size).unwrap_or(0),
             Answer::Error(text) => return Err(self.refused(&text)),
             _ => 0,
         };
-        say::warning(&format!("*** Importing {size} keys from DB {db}"));
+        say::warning(&format!("*** Importing {size} keys from DB 0"));
         if self.call.cluster.dry_run {
             say::plain("Dry run: nothing has been changed.\n");
             return Ok(());
@@ -142,7 +111,7 @@ impl Import<'_> {
         let mut cursor = b"0".to_vec();
         loop {
             let (next, keys) = scan(&mut self.tool, &self.options, &cursor)?;
-            for batch in keys.chunks(if prefix.is_some() { BATCH } else { 1 }) {
+            for key in &keys {
                 if interrupt.has_come() {
                     drop(progress);
                     return Err(Stop::Error(format!(
@@ -151,11 +120,8 @@ impl Import<'_> {
                         if self.call.cluster.copy { " (with --cluster-replace)" } else { "" }
                     )));
                 }
-                match prefix {
-                    Some(prefix) => self.carry(batch, prefix, !progress.has_bar())?,
-                    None => self.migrate(&batch[0], !progress.has_bar())?,
-                }
-                progress.add(batch.len(), 0);
+                self.migrate(key, !progress.has_bar())?;
+                progress.add(1, 0);
             }
             if next == b"0" {
                 return Ok(());
@@ -184,102 +150,5 @@ impl Import<'_> {
             say::good("OK");
         }
         Ok(())
-    }
-
-    /// Copies keys under new names and then deletes them in the source, unless they are to stay.
-    fn carry(&mut self, keys: &[Vec<u8>], prefix: &[u8], shown: bool) -> Result<(), Stop> {
-        let mut again = false;
-        let words = |name: &'static [u8]| -> Vec<&[u8]> {
-            std::iter::once(name).chain(keys.iter().map(Vec::as_slice)).collect()
-        };
-        loop {
-            if !self.call.cluster.copy {
-                self.tool.ask(&words(b"WATCH"))?;
-            }
-            self.copy(keys, prefix, again)?;
-            if self.call.cluster.copy {
-                break;
-            }
-            self.tool.ask(&[b"MULTI"])?;
-            self.tool.ask(&words(b"DEL"))?;
-            match self.tool.ask(&[b"EXEC"])? {
-                // One of them has changed since it was read: the copies are made anew.
-                Answer::Nil => again = true,
-                Answer::Error(text) => return Err(self.refused(&text)),
-                _ => break,
-            }
-        }
-        for key in keys.iter().filter(|_| shown) {
-            let new = [prefix, key].concat();
-            let address = self.group.address(self.owner(&new));
-            let (key, new) = (String::from_utf8_lossy(key), String::from_utf8_lossy(&new));
-            say::plain(&format!("Migrating {key} to {address} as {new}: "));
-            say::good("OK");
-        }
-        Ok(())
-    }
-
-    /// Copies keys as they are now; `again` if there are copies of ours, which have no say.
-    fn copy(&mut self, keys: &[Vec<u8>], prefix: &[u8], again: bool) -> Result<(), Stop> {
-        let replace = again || self.call.cluster.replace;
-        for key in keys {
-            self.tool.send(&[b"PTTL", key])?;
-            self.tool.send(&[b"DUMP", key])?;
-        }
-        // By member, so that each is sent all of its keys before it is listened to.
-        let mut waiting: BTreeMap<usize, Vec<Sent>> = BTreeMap::new();
-        let (mut refusal, mut gone) = (None, Vec::new());
-        for key in keys {
-            let (ttl, value) = (self.tool.receive()?, self.tool.receive()?);
-            let (ttl, value) = match (ttl, value) {
-                // Gone since it was listed.
-                (_, Answer::Nil) => {
-                    gone.push([prefix, key].concat());
-                    continue;
-                }
-                (Answer::Integer(ttl), Answer::Bulk(value)) => (ttl, value),
-                (Answer::Error(text), _) | (_, Answer::Error(text)) => {
-                    refusal.get_or_insert(text);
-                    continue;
-                }
-                _ => continue,
-            };
-            let new = [prefix, key].concat();
-            let ttl = if ttl < 0 { 0 } else { ttl.max(1) }.to_string();
-            let mut words: Vec<&[u8]> = vec![b"RESTORE", &new, ttl.as_bytes(), &value];
-            if replace {
-                words.push(b"REPLACE");
-            }
-            let owner = self.owner(&new);
-            self.group.members[owner].tool.send(&words)?;
-            waiting.entry(owner).or_default().push((new, value));
-        }
-        for (owner, sent) in waiting {
-            let member = &mut self.group.members[owner];
-            let mut busy = Vec::new();
-            for (key, value) in sent {
-                match member.tool.receive()? {
-                    Answer::Error(text) if text.starts_with(b"BUSYKEY") => busy.push((key, value)),
-                    Answer::Error(text) => return Err(member.refused(&text)),
-                    _ => {}
-                }
-            }
-            for (key, value) in busy {
-                // SCAN may name a key twice, and an import may be the second one.
-                if member.tool.ask(&[b"DUMP", &key])? != Answer::Bulk(value) {
-                    return Err(stop(format!(
-                        "*** {} already has the key {} with a different value. Use \
-                         --cluster-replace to overwrite it.",
-                        member.node.address(),
-                        resp::quote(&key)
-                    )));
-                }
-            }
-        }
-        for key in gone.iter().filter(|_| again) {
-            let owner = self.owner(key);
-            self.group.members[owner].tool.ask(&[b"DEL", key])?;
-        }
-        refusal.map_or(Ok(()), |text| Err(self.refused(&text)))
     }
 }

@@ -3,7 +3,7 @@
 //! `plan` decides what is to be done, without any connection; `group` holds the connections to all
 //! nodes, and the other files carry plans out, one command or two each. Texts, questions and exit
 //! codes are redis-cli's, so that scripts written for it work. What is ours: a bar on a terminal, an
-//! end without harm on Ctrl-C, `--cluster-dry-run` and `--cluster-db`.
+//! end without harm on Ctrl-C, and `--cluster-dry-run`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -72,7 +72,6 @@ redoubt cli --cluster COMMAND: manage a cluster, as redis-cli --cluster does
       --cluster-from-user USER, --cluster-from-pass PASSWORD, --cluster-from-askpass
       --cluster-copy                 leave the keys there as well
       --cluster-replace              they replace those of the same name
-      --cluster-db N:PREFIX          take database N and put PREFIX before its keys; may be repeated
   backup HOST:PORT DIR           save each master's RDB and the slot map
 
   --cluster-yes                  skip confirmations (fix still asks)

@@ -1,6 +1,5 @@
 //! The command line of the cluster manager: `--cluster COMMAND [ARGUMENT ...]` and the options that
-//! begin with `--cluster-`, in redis-cli's form, and two of ours: `--cluster-dry-run` and
-//! `--cluster-db`.
+//! begin with `--cluster-`, in redis-cli's form, and our `--cluster-dry-run`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -57,8 +56,6 @@ pub struct ClusterOptions {
     pub from_askpass: bool,
     /// `--cluster-dry-run`
     pub dry_run: bool,
-    /// `--cluster-db`: databases to import, each with what to put before its keys.
-    pub databases: Vec<(u32, Vec<u8>)>,
 }
 
 impl Default for ClusterOptions {
@@ -88,7 +85,6 @@ impl Default for ClusterOptions {
             from_password: None,
             from_askpass: false,
             dry_run: false,
-            databases: Vec::new(),
         }
     }
 }
@@ -162,13 +158,6 @@ impl ClusterOptions {
             "--cluster-master-id" => self.master_id = Some(text),
             "--cluster-from-user" => self.from_user = Some(value.clone().into_vec()),
             "--cluster-from-pass" => self.from_password = Some(value.clone().into_vec()),
-            "--cluster-db" => {
-                let (db, prefix) = text.split_once(':').unwrap_or((&text, ""));
-                let db = db.parse().map_err(|_| {
-                    format!("--cluster-db: '{text}' is not a database number and a prefix, as in 1:cache:")
-                })?;
-                self.databases.push((db, prefix.as_bytes().to_vec()));
-            }
             _ => return Ok(false),
         }
         args.next();
@@ -229,10 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn databases_and_mistakes() {
-        let options = parse(&["--cluster-db", "0", "--cluster-db", "2:a:b"]).unwrap();
-        assert_eq!(options.databases, [(0, Vec::new()), (2, b"a:b".to_vec())]);
-        assert!(parse(&["--cluster-db", "x:a"]).unwrap_err().contains("x:a"));
+    fn mistakes() {
         for line in
             [&["--cluster"][..], &["--cluster", "--x"], &["--cluster-slots"], &["--cluster-x", "1"]]
         {

@@ -78,13 +78,7 @@ pub fn findings(seeds: &[Member], options: &Options) -> Vec<Finding> {
         if treatment == sharded::Treatment::Refused
             && all.commands.contains(&name.to_lowercase().replace(' ', "|"))
         {
-            // A risk changes the exit status, which only these did in 0.3.0.
-            let grade = if ["SWAPDB", "MOVE", "MONITOR"].contains(&name) {
-                Grade::Risk
-            } else {
-                Grade::Advice
-            };
-            add(grade, &format!("{name} has been used, and would be refused. {remedy}."));
+            add(Grade::Risk, &format!("{name} has been used, and would be refused. {remedy}."));
         }
     }
     if all.redirects_tracking {

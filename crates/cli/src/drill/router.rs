@@ -67,7 +67,7 @@ impl Counts {
             (lost_pops, "lost pop"),
             (missed_messages, "missed message"),
         ]
-        .map(|(count, noun)| stdx::counted(count, noun, &format!("{noun}s")))
+        .map(|(count, noun)| stdx::plural(count, noun))
         .join(", ")
     }
 }

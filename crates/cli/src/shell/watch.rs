@@ -26,23 +26,6 @@ fn keys(info: &Record) -> i64 {
         .fold(0, i64::saturating_add)
 }
 
-/// A size in the unit that keeps it short.
-fn human(bytes: i64) -> String {
-    let bytes = bytes.max(0) as f64;
-    let units = ["K", "M", "G", "T", "P"];
-    if bytes < 1024.0 {
-        return format!("{bytes}B");
-    }
-    let mut size = bytes / 1024.0;
-    for unit in units {
-        if size < 1024.0 || unit == "P" {
-            return format!("{size:.2}{unit}");
-        }
-        size /= 1024.0;
-    }
-    String::new()
-}
-
 /// `--stat`: a line about the server again and again.
 pub fn stat(options: &Options) -> Result<(), Failure> {
     let mut tool = Tool::connect(options)?;
@@ -75,7 +58,7 @@ pub fn stat(options: &Options) -> Result<(), Failure> {
         text += &format!(
             "{:<11}{:<8} {:<8}{:<8}{:<19} {:<12}{}\n",
             keys(&info),
-            human(info.int("used_memory").unwrap_or(0)),
+            stdx::human_bytes(info.int("used_memory").unwrap_or(0).max(0) as u64),
             info.int("connected_clients").unwrap_or(0),
             info.int("blocked_clients").unwrap_or(0),
             format!("{requests} (+{gained})"),
@@ -378,8 +361,5 @@ mod tests {
         let info =
             "# Keyspace\r\nused_memory:123\r\ndb0:keys=5,expires=0\r\ndb3:keys=7,expires=1\r\n";
         assert_eq!(keys(&Record::from_info(info)), 12);
-        assert_eq!(human(1023), "1023B");
-        assert_eq!(human(1536), "1.50K");
-        assert_eq!(human(5 << 20), "5.00M");
     }
 }

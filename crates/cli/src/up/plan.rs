@@ -379,7 +379,7 @@ pub fn random_id() -> Option<String> {
     use std::io::Read;
     let mut bytes = [0u8; 20];
     std::fs::File::open("/dev/urandom").ok()?.read_exact(&mut bytes).ok()?;
-    Some(bytes.iter().map(|b| format!("{b:02x}")).collect())
+    Some(hex::encode(bytes))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! share. Field names are an interface for scripts.
 
 use serde::{Deserialize, Serialize};
-use stdx::counted;
+use stdx::plural;
 
 use super::event::Event;
 use topology::{SyncStatus, VoterStatus};
@@ -285,7 +285,7 @@ impl NodeStatus {
                 _ => format!("{follows} {link}"),
             },
             (None, _, Some(1)) => "1 replica".into(),
-            (None, _, Some(count)) => counted(count, "replica", "replicas"),
+            (None, _, Some(count)) => plural(count, "replica"),
             _ => "-".into(),
         }
     }

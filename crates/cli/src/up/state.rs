@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Layout, write_private};
+use super::layout::Layout;
 
 /// Which program a member is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,7 +176,7 @@ impl State {
     pub fn save(&self, layout: &Layout) -> io::Result<()> {
         let mut text = serde_json::to_string_pretty(self).map_err(io::Error::other)?;
         text.push('\n');
-        write_private(&layout.state(), &text)
+        runtime::state_file::replace_secret_atomically(&layout.state(), text.as_bytes())
     }
 
     /// Processes that still run although the `up` that started them is gone.

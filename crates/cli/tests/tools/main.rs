@@ -1,4 +1,4 @@
-//! The tools as programs, beside and over real Redis programs.
+//! The tools as programs, beside real Redis programs.
 //!
 //! Where those are not installed the tests say so and pass; with REDOUBT_REQUIRE_REDIS set, as the
 //! end-to-end run does, their absence is a failure.
@@ -9,7 +9,6 @@
 use std::process::Command;
 
 mod shell;
-mod up;
 
 /// The program under test.
 const TOOLS: &str = env!("CARGO_BIN_EXE_redoubt-tools");

@@ -26,8 +26,6 @@ pub(crate) struct Report {
     pub you_are_copy: bool,
     /// The sender joined its shard because its own had no slots left.
     pub is_guest: bool,
-    /// The sender has JSON documents and Bloom filters.
-    pub has_module_types: bool,
     /// The sender has `appendonly yes`.
     pub has_aof: bool,
 }
@@ -41,7 +39,8 @@ impl Report {
             self.master_silent,
             self.you_are_copy,
             self.is_guest,
-            self.has_module_types,
+            // Without this bit, release 0.5.0 refuses the first JSON document or Bloom filter.
+            true,
             self.has_aof,
         ];
         let mut data = [self.run.to_be_bytes(), self.open_slots.to_be_bytes()].concat();
@@ -55,16 +54,8 @@ impl Report {
             let (run, rest) = data.split_first_chunk()?;
             let (open_slots, rest) = rest.split_first_chunk()?;
             let flags = *rest.first()?;
-            let [
-                unable,
-                linked,
-                saw_crash,
-                master_silent,
-                you_are_copy,
-                is_guest,
-                has_module_types,
-                has_aof,
-            ] = std::array::from_fn(|bit| flags & (1 << bit) != 0);
+            let [unable, linked, saw_crash, master_silent, you_are_copy, is_guest, _, has_aof] =
+                std::array::from_fn(|bit| flags & (1 << bit) != 0);
             let (run, open_slots) = (u64::from_be_bytes(*run), u64::from_be_bytes(*open_slots));
             Some(Report {
                 run,
@@ -75,7 +66,6 @@ impl Report {
                 master_silent,
                 you_are_copy,
                 is_guest,
-                has_module_types,
                 has_aof,
             })
         })

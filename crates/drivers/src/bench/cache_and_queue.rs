@@ -1,6 +1,7 @@
 //! A cache and a queue within their memory: queued Celery tasks, defragmentation, and the hit rate under eviction.
 //! Each figure stands beside that of the better peer with the same settings.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -74,23 +75,12 @@ fn memory(server: &Server) -> Result<[f64; 2]> {
     Ok([server.memory("VmRSS")? as f64, used])
 }
 
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let group = |chunk: &[u8]| {
-        let bits = chunk.iter().fold(0, |bits, &byte| bits << 8 | usize::from(byte))
-            << (24 - 8 * chunk.len());
-        [0, 1, 2, 3]
-            .map(|n| if n > chunk.len() { '=' } else { DIGITS[bits >> (18 - 6 * n) & 63].into() })
-    };
-    bytes.chunks(3).flat_map(group).collect()
-}
-
 /// What Celery 5 pushes for `send_mail.delay(user, address)`, from one of four processes.
 fn celery_message(rng: &mut Prng) -> String {
     let uuid = |rng: &mut Prng| [8, 4, 4, 4, 12].map(|digits| rng.hex(digits)).join("-");
     let (id, tag, user, process) = (uuid(rng), uuid(rng), rng.below(1_000_000), rng.below(4));
     let reply_to = uuid(&mut Prng::new(process));
-    let body = base64(
+    let body = BASE64_STANDARD.encode(
         format!(r#"[[{user}, "user{user}@example.com"], {{}}, {{"callbacks": null, "errbacks": null, "chain": null, "chord": null}}]"#).as_bytes(),
     );
     format!(

@@ -152,7 +152,7 @@ pub struct Store {
 impl Store {
     pub fn of(binary: &Path, is_profiled: bool) -> Result<Store> {
         let digest = Sha1::digest(std::fs::read(binary)?);
-        let id: String = digest.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(&digest[..4]);
         let version = String::from_utf8(Command::new(binary).arg("--version").output()?.stdout)?;
         let info = std::fs::read_to_string("/proc/cpuinfo")?;
         let model = info

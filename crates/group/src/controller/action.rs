@@ -44,8 +44,6 @@ pub enum Action {
     SetAutoTimeout(bool),
     /// Whether it keeps more of its log, for a machine that is away.
     ExtendBacklog(bool),
-    /// A machine that keeps the group from storing its first JSON document or Bloom filter.
-    SetOlderMachine(Option<String>),
     /// Whether the machine is isolated now, so that its clients must not trust their caches.
     SetCutOff(bool),
     /// Whether the client port is closed.

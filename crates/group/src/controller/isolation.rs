@@ -1,22 +1,25 @@
 //! When a machine that is cut off sends its clients away, so that they try another.
 
-use crate::wire::Roster;
 use stdx::MonoMs;
 
-/// The default of `isolation-timeout`, in groups that have one.
+/// The default of `isolation-timeout`.
 const DEFAULT_SECS: u64 = 10;
 
 /// The state of one machine.
 pub struct Isolation {
     /// `isolation-timeout`; 0 for never.
-    configured_secs: Option<u64>,
+    secs: u64,
     cut_off_since: Option<MonoMs>,
     is_closed: bool,
 }
 
 impl Isolation {
     pub fn new(configured_secs: Option<u64>) -> Isolation {
-        Isolation { configured_secs, cut_off_since: None, is_closed: false }
+        Isolation {
+            secs: configured_secs.unwrap_or(DEFAULT_SECS),
+            cut_off_since: None,
+            is_closed: false,
+        }
     }
 
     /// Whether the client port is to be closed.
@@ -25,9 +28,8 @@ impl Isolation {
     }
 
     /// `is_cut_off`: the machine is isolated now. Returns a line for the log at each change.
-    pub fn step(&mut self, now: MonoMs, roster: &Roster, is_cut_off: bool) -> Option<String> {
-        let default = if roster.has_isolation_default { DEFAULT_SECS } else { 0 };
-        let secs = self.configured_secs.unwrap_or(default);
+    pub fn step(&mut self, now: MonoMs, is_cut_off: bool) -> Option<String> {
+        let secs = self.secs;
         self.cut_off_since = is_cut_off.then(|| self.cut_off_since.unwrap_or(now));
         let is_due = secs > 0 && self.cut_off_since.is_some_and(|at| now.since(at) >= secs * 1000);
         (std::mem::replace(&mut self.is_closed, is_due) != is_due).then(|| match is_due {
@@ -45,11 +47,10 @@ mod tests {
     use super::*;
 
     /// The seconds in which the port is closed, if the machine has contact only in seconds 8 and 21.
-    fn closed_seconds(configured: Option<u64>, has_isolation_default: bool) -> Vec<u64> {
-        let roster = Roster { has_isolation_default, ..Roster::default() };
+    fn closed_seconds(configured: Option<u64>) -> Vec<u64> {
         let mut isolation = Isolation::new(configured);
         let is_closed = |second: &u64| {
-            isolation.step(MonoMs(second * 1000), &roster, ![8, 21].contains(second));
+            isolation.step(MonoMs(second * 1000), ![8, 21].contains(second));
             isolation.is_closed()
         };
         (0..25).filter(is_closed).collect()
@@ -57,13 +58,12 @@ mod tests {
 
     #[test]
     fn only_an_unbroken_isolation_closes_the_port() {
-        assert_eq!(closed_seconds(None, true), [19, 20]);
+        assert_eq!(closed_seconds(None), [19, 20]);
     }
 
     #[test]
-    fn an_older_group_holds_its_clients_until_the_option_is_set() {
-        assert!(closed_seconds(None, false).is_empty());
-        assert!(closed_seconds(Some(0), true).is_empty());
-        assert_eq!(closed_seconds(Some(11), false), [20]);
+    fn the_option_replaces_the_default() {
+        assert!(closed_seconds(Some(0)).is_empty());
+        assert_eq!(closed_seconds(Some(11)), [20]);
     }
 }

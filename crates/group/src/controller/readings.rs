@@ -72,8 +72,6 @@ pub struct Options {
     pub is_bound: bool,
     /// `down-after-milliseconds`, if it is a number.
     pub down_after_ms: Option<u64>,
-    /// It is given as `auto`.
-    pub is_down_after_auto: bool,
     /// `isolation-timeout`
     pub isolation_secs: Option<u64>,
     /// `verify-interval`

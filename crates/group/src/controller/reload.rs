@@ -16,7 +16,7 @@ pub fn reload_objection<'a>(
 ) -> Option<String> {
     let fit = |a: &Trust, b: &Trust| accepts(a, b) && accepts(b, a);
     others.into_iter().find_map(|card| {
-        let vitals = card.health.vitals.as_ref()?;
+        let vitals = &card.health.vitals;
         // If the present certificates do not seem to fit either, the hashes lack an intermediate CA and prove nothing.
         let its = vitals.trust.as_ref().filter(|its| old.is_none_or(|old| fit(old, its)))?;
         let who = card.me.title();
@@ -62,6 +62,6 @@ mod tests {
         assert!(may_reload(trust("b", 'b'), Some(trust("ab", 'b')), None));
         assert!(may_reload(trust("c", 'c'), Some(trust("a", 'a')), Some(trust("c", 'c'))));
         assert!(!may_reload(trust("c", 'c'), Some(trust("a", 'a')), Some(trust("d", 'd'))));
-        assert!(may_reload(trust("c", 'c'), None, None), "an older release does not tell");
+        assert!(may_reload(trust("c", 'c'), None, None), "it has not told its certificates");
     }
 }

@@ -46,10 +46,6 @@ impl Response {
             return;
         }
         out.extend([Action::SetImpaired(is_impaired(view, me)), Action::Show(status.to_fields())]);
-        let older = view.roster.active().find(|machine| !machine.has_module_types);
-        out.push(Action::SetOlderMachine(
-            older.map(|machine| format!("the machine {}", machine.title())),
-        ));
         // The bus itself replaces a master whose disk has failed, and sentinels one whose data port is closed.
         let (is_wanted, action) = match view.layout() {
             None => (should_hand_over(view, me.id), Action::Sentinel(SentinelAction::HandOver)),
@@ -70,7 +66,7 @@ impl Response {
         }
         if local.has_router {
             self.keep_log(view.set(me.shard()), me.id, out);
-            let change = self.isolation.step(now, view.roster, published.is_isolated);
+            let change = self.isolation.step(now, published.is_isolated);
             out.extend(change.map(|line| Action::Log(Level::Warning, line)));
             out.push(Action::SetCutOff(published.is_isolated));
             out.push(Action::SetIsolated(self.isolation.is_closed()));

@@ -71,17 +71,14 @@ impl Upkeep {
         let is_running = local.has_data_node && local.has_sentinel && !local.lacks_master;
         let Some(roster) = formation.saved().roster.as_ref().filter(|_| is_running) else { return };
         let (health, count, mut is_misled) = (formation.health(), roster.active().count(), false);
-        out.push(Action::SetAutoTimeout(self.has_auto_timeout(formation, roster)));
+        out.push(Action::SetAutoTimeout(self.has_auto_timeout(formation)));
         if roster.sharding.is_some() {
             // Any node of the cluster may vote.
             out.push(Action::SetVoters { awaits_seat: false, count: 0 });
         } else {
-            // A machine with 0.2.0 counts only with a vote. Without the count, a second one gets that.
-            let seats_all =
-                roster.has_guests || (!roster.can_renew() && (1..=2).contains(&health.voters));
             out.push(Action::SetVoters {
                 awaits_seat: health.awaits_seat(),
-                count: if seats_all { 0 } else { count },
+                count: if roster.has_guests { 0 } else { count },
             });
             // The sentinel would learn a loopback address for this machine's node, and send the replicas there.
             if formation.me().host.is_empty() && count > 1 {
@@ -135,9 +132,8 @@ impl Upkeep {
             .then_some(SentinelAction::Readdress(own))
     }
 
-    fn has_auto_timeout(&self, formation: &Formation, roster: &Roster) -> bool {
-        let is_default = roster.has_new_defaults && self.options.down_after_ms.is_none();
-        formation.saved().is_sync && (is_default || self.options.is_down_after_auto)
+    fn has_auto_timeout(&self, formation: &Formation) -> bool {
+        formation.saved().is_sync && self.options.down_after_ms.is_none()
     }
 
     fn monitor(
@@ -171,8 +167,8 @@ impl Upkeep {
             down_after_ms,
             quorum,
             machines: formation.machines().into_iter().map(addresses).collect(),
-            has_auto_timeout: self.has_auto_timeout(formation, roster),
-            needs_consent: roster.has_new_defaults && !roster.has_guests,
+            has_auto_timeout: self.has_auto_timeout(formation),
+            needs_consent: !roster.has_guests,
         }
     }
 

@@ -85,7 +85,6 @@ impl Formation {
                 sharding: self.settings.sharding.clone(),
                 machines: machines.map(|machine| (machine.id, machine)).collect(),
                 alone_since: is_alone.then_some(self.me.started),
-                has_guarded_move: matches!(origin, Some(crate::wire::Origin::Server(_))),
                 origin,
                 ..Roster::default()
             });

@@ -52,9 +52,7 @@ impl Formation {
         self.found()
     }
 
-    pub(super) fn become_member(&mut self, mut roster: Roster) {
-        roster.has_isolation_default |= roster.group == self.me.id;
-        roster.has_new_defaults |= roster.group == self.me.id;
+    pub(super) fn become_member(&mut self, roster: Roster) {
         // Its secret has not been used yet.
         self.saved.renewal.round = roster.renewal_round();
         self.show_secrets();
@@ -173,7 +171,7 @@ impl Formation {
                         stdx::printable(&names.join(", "))
                     ));
                 }
-                Answer::Sentinel(_) | Answer::Failed(_) => {}
+                Answer::Sentinel(_) | Answer::OlderRelease | Answer::Failed(_) => {}
             }
             others += 1;
         }

@@ -1,7 +1,7 @@
 //! What a member adds to the verdict: flaws in its own options, and the other groups that it meets.
 
 use super::{Answer, Formation};
-use crate::wire::{ANOTHER_GROUP, Card, Code, Origin, Roster, show_id};
+use crate::wire::{Card, Code, OLDER_RELEASE, Origin, Roster, show_id};
 use stdx::Address;
 
 impl Formation {
@@ -27,6 +27,9 @@ impl Formation {
             card.add_remark(Code::UnreadSource, text.into());
         }
         self.strangers(roster).into_iter().for_each(|text| card.add_remark(Code::OtherGroup, text));
+        for (at, _) in self.answers().filter(|it| *it.1 == Answer::OlderRelease) {
+            card.add_remark(Code::OlderRelease, format!("The machine at {at} {OLDER_RELEASE}."));
+        }
     }
 
     fn strangers(&self, ours: &Roster) -> Vec<String> {
@@ -35,12 +38,12 @@ impl Formation {
                 let theirs = card.roster.as_ref().filter(|theirs| !ours.is_same_group(theirs))?;
                 let [theirs, ours] = [theirs.group, ours.group].map(show_id);
                 Some(format!(
-                    "{at} belongs to {ANOTHER_GROUP} ({theirs}, and this one is {ours}), and is ignored. Two groups never merge: \
+                    "{at} belongs to another group ({theirs}, and this one is {ours}), and is ignored. Two groups never merge: \
                      correct --peers."
                 ))
             }
             Answer::Refused if !ours.has_guests => Some(format!(
-                "{at} refuses this machine's login and its password. It belongs to {ANOTHER_GROUP}, or is new and has a wrong \
+                "{at} refuses this machine's login and its password. It belongs to another group, or is new and has a wrong \
                  password, or this machine was removed."
             )),
             _ => None,
@@ -49,8 +52,8 @@ impl Formation {
         // Once a machine has been removed, the caller is most likely that one.
         let was_always_alone = ours.machines.len() == 1 && ours.removed.is_empty();
         if self.is_lone_founder() && was_always_alone && self.hears_unknown_member() {
-            all.push(format!(
-                "A machine of {ANOTHER_GROUP} calls this one. If this machine has lost its directory, that group has the older data: \
+            all.push(String::from(
+                "A machine of another group calls this one. If this machine has lost its directory, that group has the older data: \
                  to rejoin it, move this directory away, and start again with one of its machines in --peers."
             ));
         }

@@ -26,12 +26,12 @@ impl Formation {
         else {
             return;
         };
-        let (round, may_begin) = (roster.renewal_round(), roster.can_renew());
+        let round = roster.renewal_round();
         let place = roster.active().filter(|it| it.id <= self.me.id).count() as u64;
-        let is_accepted = may_begin && self.is_entry_known();
+        let is_accepted = self.is_entry_known();
         let renewal = &mut self.saved.renewal;
         renewal.phase = match take(&mut renewal.phase) {
-            RenewalPhase::Idle if may_begin && renewal.round < round => {
+            RenewalPhase::Idle if renewal.round < round => {
                 RenewalPhase::Offering { round, next: new_secret() }
             }
             RenewalPhase::Offering { round, next } if is_accepted => {
@@ -64,7 +64,7 @@ impl Formation {
         };
         self.me.login_hash = password_hash(self.saved.secret.as_bytes());
         self.me.second_hash = second.map(|secret| password_hash(secret.as_bytes()));
-        self.me.renewed = Some(renewal.round);
+        self.me.renewed = renewal.round;
     }
 
     /// Whether most machines answer, and all of those have saved this one's entry as it is now.

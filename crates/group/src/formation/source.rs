@@ -74,29 +74,24 @@ impl Formation {
     ) -> Result<Poll<Option<Origin>>, String> {
         let theirs =
             peers.iter().map(|(id, (at, card, _))| (*id, at.to_string(), card.offer.found.clone()));
-        let own = (self.me.id, "this machine".to_owned(), Some(self.found.clone()));
-        let mut all: Vec<(Id, String, Option<Found>)> = theirs.chain([own]).collect();
+        let own = (self.me.id, "this machine".to_owned(), self.found.clone());
+        let mut all: Vec<(Id, String, Found)> = theirs.chain([own]).collect();
         all.sort_by_key(|it| it.0);
-        if all.iter().all(|it| matches!(it.2, None | Some(Found::Nothing))) {
+        if all.iter().all(|it| it.2 == Found::Nothing) {
             return Ok(Poll::Ready(None));
         }
         let (mut chosen, mut is_pending) = (None::<(Id, &str, &Found)>, false);
         for (id, name, found) in &all {
             match found {
-                None => {
-                    return Err(format!(
-                        "--from needs 0.3.0 or later on every machine, and {name} is older."
-                    ));
-                }
-                Some(Found::Nothing | Found::Absent(_)) => {}
-                Some(Found::Pending(why) | Found::Refused(why)) => {
+                Found::Nothing | Found::Absent(_) => {}
+                Found::Pending(why) | Found::Refused(why) => {
                     self.problems.push(format!(
                         "Waiting for the source of {name}: {}",
                         stdx::printable(why)
                     ));
                     is_pending = true;
                 }
-                Some(found) => {
+                found => {
                     let (_, first_name, first) = *chosen.get_or_insert((*id, name, found));
                     if let Some((one, other)) =
                         first.describe().zip(found.describe()).filter(|_| !first.is_same(found))

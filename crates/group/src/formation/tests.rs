@@ -112,6 +112,25 @@ impl Net {
 const THREE: &[usize] = &[0, 1, 2];
 
 #[test]
+fn an_older_machine_stops_only_one_that_has_not_begun_to_serve() {
+    let mut net = Net::new(6, &[THREE; 3]);
+    net.run(1000);
+    net.start(1, THREE, Some(net.machines[1].saved.clone()));
+    for machine in &mut net.machines[..2] {
+        let (at, answer) = (address(2), Answer::OlderRelease);
+        machine.handle_input(net.now, Input::Answered { at, answer, sent: 0, local: None });
+    }
+    let [serving, starting, older] = &net.machines[..] else { panic!() };
+    assert!(starting.refusal().unwrap().contains("older than 0.5.0"));
+    assert!(serving.may_serve());
+    assert_eq!(serving.card().remarks[0].code, crate::wire::Code::OlderRelease);
+    let mut card = older.card();
+    assert_eq!(serving.card().admits(b"", &Request::exchange(&card)), Ok(()));
+    card.me.has_module_types = false;
+    assert!(serving.card().admits(b"", &Request::exchange(&card)).is_err());
+}
+
+#[test]
 fn restarts_and_lost_disks_during_a_founding_leave_one_group() {
     for seed in 0..30 {
         let mut net = Net::new(seed, &[THREE; 3]);
@@ -265,18 +284,4 @@ fn a_machine_that_missed_renewals_can_call_and_be_called() {
     net.start(2, THREE, Some(net.machines[2].saved.clone()));
     net.run(3000);
     assert!(!net.accepts(0, 2, b"secret") && !net.accepts(2, 0, b"secret"));
-}
-
-#[test]
-fn a_renewal_waits_for_an_older_release() {
-    let mut net = Net::new(6, &[THREE; 3]);
-    net.run(1000);
-    net.machines[2].me.renewed = None;
-    net.run(500);
-    net.rotate(0, 1);
-    net.run(3000);
-    assert!(net.machines.iter().all(|it| it.saved.secret == "secret"));
-    net.start(2, THREE, Some(net.machines[2].saved.clone()));
-    net.run(3000);
-    assert!((0..3).all(|caller| !net.accepts(0, caller, b"secret")));
 }

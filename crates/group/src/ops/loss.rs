@@ -6,7 +6,7 @@ use crate::verdict;
 use crate::view::{Phase, ReplicaSet, View};
 use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId, Sharding};
 use membership::Reason;
-use stdx::{MonoMs, counted};
+use stdx::{MonoMs, plural};
 
 /// A shard's node drops the order while it still believes in its master.
 const RETRY_MS: u64 = 3000;
@@ -31,7 +31,7 @@ pub struct AcceptLoss {
 fn amount(Holding { keys, offset, .. }: Holding) -> String {
     match keys {
         Some(0) => "NO KEYS".into(),
-        Some(keys) => format!("{} at offset {offset}", counted(keys, "key", "keys")),
+        Some(keys) => format!("{} at offset {offset}", plural(keys, "key")),
         None => format!("an unknown number of keys at offset {offset}"),
     }
 }
@@ -221,10 +221,8 @@ impl Operation for ConfirmLoss {
         let Some(loss) = self.0 else {
             return Step::Done("There is no possible loss to confirm.".into());
         };
-        // Release 0.2.0, which sends no vitals, stores no confirmation.
-        let missing = |card: &Card, roster: &Roster| {
-            (card.health.vitals.is_some() && !roster.has_confirmed(loss))
-                .then_some(Request::ConfirmLoss(loss))
+        let missing = |_: &Card, roster: &Roster| {
+            (!roster.has_confirmed(loss)).then_some(Request::ConfirmLoss(loss))
         };
         spread(view, "the confirmation", missing).unwrap_or_else(|| {
             let name = |loss: Loss| match view.roster.abandoned().any(|it| it.0 == loss) {

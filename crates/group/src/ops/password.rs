@@ -14,11 +14,6 @@ pub struct CheckPassword<'a> {
     pub has_overlap: bool,
 }
 
-/// The machines that can store more than one overlap.
-fn keepers<'a>(view: &'a View) -> Vec<&'a Card> {
-    view.cards().filter(|card| card.revision > 0 && card.health.can_save()).collect()
-}
-
 impl Operation for CheckPassword<'_> {
     type Output = Id;
 
@@ -31,10 +26,9 @@ impl Operation for CheckPassword<'_> {
         }
         let others =
             Vec::from_iter(view.roster.rotations.pending().filter(|it| it.user != self.user));
-        let most = if keepers(view).is_empty() { 1 } else { OVERLAPS_MAX };
-        if self.has_overlap && others.len() >= most {
+        if self.has_overlap && others.len() >= OVERLAPS_MAX {
             return Step::Refuse(format!(
-                "The old password of '{}' has not expired yet, and these machines keep {most} overlap(s) at a time. Wait, or use \
+                "The old password of '{}' has not expired yet, and a group keeps {OVERLAPS_MAX} overlaps at a time. Wait, or use \
                  --overlap 0.",
                 printable(&others[0].user)
             ));
@@ -92,11 +86,6 @@ impl Rotate {
         let late = verdict::old_secrets(view);
         lines.extend(late.is_empty().then(|| "Every machine has a new secret.".into()));
         lines.extend(late.into_iter().map(|it| it.text));
-        if view.roster.rotations.pending().count() > 1
-            && view.cards().any(|card| card.revision == 0)
-        {
-            lines.push("Warning: only upgraded machines store several overlaps. Keep one running until they have ended.".into());
-        }
         lines.join("\n")
     }
 }
@@ -105,31 +94,16 @@ impl Operation for Rotate {
     type Output = String;
 
     fn next(&mut self, _: MonoMs, view: &View) -> Step {
-        let mut wanted = view.roster.clone();
-        wanted.rotate(&self.rotation);
-        // An older machine gets only the current rotation, so that another user's overlap is never missing there. That waits until
-        // the newer ones have stored the overlap which it displaces.
-        let is_kept = keepers(view)
-            .iter()
-            .flat_map(|card| &card.roster)
-            .all(|it| it.rotations.covers(&self.rotation));
-        let missing = |card: &Card, roster: &Roster| {
-            let rotation = match card.revision {
-                0 => wanted
-                    .rotation
-                    .as_ref()
-                    .filter(|_| is_kept && roster.renewal_round() / 2 < self.rotation.serial),
-                _ => Some(&self.rotation).filter(|it| !roster.rotations.covers(it)),
-            };
-            rotation.cloned().map(Request::Rotate)
+        let missing = |_: &Card, roster: &Roster| {
+            (!roster.rotations.covers(&self.rotation))
+                .then(|| Request::Rotate(self.rotation.clone()))
         };
         if let Some(step) = spread(view, "the change", missing).filter(|_| !self.is_saved) {
             return step;
         }
         self.is_saved = true;
         // A new secret needs most machines, and the disk of each one that answers.
-        let can_renew = view.roster.can_renew()
-            && view.is_majority(view.cards().count())
+        let can_renew = view.is_majority(view.cards().count())
             && view.cards().all(|card| card.health.can_save());
         if can_renew && view.cards().any(|card| view.accepts_old_secret(&card.me)) {
             return Step::Wait("the machines have new secrets".into());

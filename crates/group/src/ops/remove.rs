@@ -11,7 +11,7 @@ use crate::wire::{
     COPIES, Card, MACHINES_MIN, Machine, Request, Roster, ShardId, Sharding, show_id,
 };
 use membership::Reason;
-use stdx::{MonoMs, counted};
+use stdx::{MonoMs, plural};
 
 /// Takes a machine out of the group for good.
 pub struct Remove {
@@ -84,7 +84,7 @@ impl Remove {
         let name = if machine.host.is_empty() { show_id(machine.id) } else { machine.title() };
         let mut text = format!(
             "Removed {name}, and revoked its login. The group has {}.",
-            counted(count, "machine", "machines")
+            plural(count, "machine")
         );
         if view.cards().any(|card| card.health.is_master && card.health.min_copies > count as u64) {
             text += &format!(

@@ -143,7 +143,7 @@ impl Operation for Resize {
     }
 }
 
-/// Names a database with keys that is not where the request wanted it. A planner of 0.3.0, or a later request, may have chosen otherwise.
+/// Names a database with keys that is not where the request wanted it. A later request may have chosen otherwise.
 fn misplaced(request: &Sharding, layout: &Layout) -> Option<String> {
     request.databases.whole().find_map(|(number, slot)| {
         let (planned, shard) = request.planned_shard(number).zip(layout.owner(slot))?;

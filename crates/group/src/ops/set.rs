@@ -38,8 +38,7 @@ impl Set {
             _ if self.is_mode() => {
                 set.cards().all(|card| card.health.is_sync == (self.value == "sync"))
             }
-            // Release 0.2.0 reports 0.
-            Ok(copies) => !master.is_sync || [0, copies].contains(&master.min_copies),
+            Ok(copies) => !master.is_sync || master.min_copies == copies,
             Err(_) => !master.is_sync || master.min_copies <= 2,
         };
         is_recorded

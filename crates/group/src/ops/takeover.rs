@@ -23,9 +23,6 @@ fn best<'a>(view: &View<'a>) -> Option<&'a Card> {
 fn objection(view: &View, source: &Server, card: &Card) -> Option<Step> {
     let (name, is_committed) = (card.me.title(), !view.roster.follows_source());
     Some(match card.moving.as_ref().filter(|_| card.health.holding().is_some()) {
-        _ if card.revision == 0 => Step::Refuse(format!(
-            "Nothing was changed: {name} runs an older release. Upgrade it, or stop it."
-        )),
         _ if !card.health.can_save() => Step::Refuse(format!(
             "Nothing was changed: {name} cannot save its vote. Repair its disk, or stop it."
         )),

@@ -150,26 +150,6 @@ fn a_minimum_counts_once_it_is_in_the_record() {
 }
 
 #[test]
-fn older_machines_keep_their_one_overlap_through_another_users_change() {
-    let mut group = Group::plain(3);
-    group.cards.values_mut().for_each(|card| card.revision = 0);
-    group.roster.rotate(&Rotation {
-        serial: 1,
-        until: 9,
-        user: "shop".into(),
-        ..Rotation::default()
-    });
-    group.save();
-    let check = |has_overlap| step(&mut CheckPassword { user: "default", has_overlap }, &group);
-    assert!(matches!((check(true), check(false)), (Step::Refuse(_), Step::Done(0))));
-    let mut rotate = Rotate::new(&group.view(), "default", vec!["a".into()], "b".into(), 0);
-    let Call::Request(Request::Rotate(sent)) = calls(step(&mut rotate, &group)).remove(0).1 else {
-        panic!()
-    };
-    assert!(sent.user == "shop" && !sent.is_done && sent.serial > 1);
-}
-
-#[test]
 fn sizes_have_binary_units() {
     assert_eq!([0, 1023, 1536, 1 << 30].map(show_bytes), ["0 B", "1023 B", "1.50 KiB", "1.00 GiB"]);
 }

@@ -4,7 +4,7 @@ use super::{Call, Operation, Step};
 use crate::verdict;
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Id, Machine, Request, Sample, ShardId, Verification, show_id};
-use stdx::{MonoMs, counted};
+use stdx::{MonoMs, plural};
 
 const UNTIL: &str = "the copies are compared";
 
@@ -37,9 +37,11 @@ impl Operation for Verify {
 
     fn next(&mut self, _: MonoMs, view: &View) -> Step<Comparison> {
         let set = view.set(self.shard);
-        if view.guest_master().is_some() || set.serving().is_some_and(|it| it.health.keys.is_none())
-        {
-            return Step::Refuse("The master computes no digests. Switch over to a machine with Redoubt 0.3.0 or later.".into());
+        if view.guest_master().is_some() {
+            return Step::Refuse(
+                "The master is not a machine, and computes no digests. Switch over to a machine."
+                    .into(),
+            );
         }
         let Some(master) = set.serving() else {
             return if self.has_begun {
@@ -91,12 +93,11 @@ fn row(view: &View, result: &Verification, id: Id, finding: Sample) -> String {
     };
     match finding {
         Sample::Digest { sum, keys } => {
-            format!("{name}  {sum:016x}  {}  {word}", counted(keys, "key", "keys"))
+            format!("{name}  {sum:016x}  {}  {word}", plural(keys, "key"))
         }
         Sample::Busy => {
             format!("{name}  not compared: it or the master was saving, syncing or paused")
         }
         Sample::NoCopy => format!("{name}  not compared: it does not count as a copy"),
-        Sample::Older => format!("{name}  not compared: it needs Redoubt 0.3.0 or later"),
     }
 }

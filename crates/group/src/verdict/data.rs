@@ -30,7 +30,7 @@ pub(super) fn possible_loss(view: &View) -> Option<Finding> {
 }
 
 pub(super) fn backup(set: ReplicaSet) -> Option<Finding> {
-    let vitals = set.serving()?.health.vitals.as_ref()?;
+    let vitals = &set.serving()?.health.vitals;
     let state = match vitals.backup_age? {
         age if vitals.is_backup_empty && age > FIRST_BACKUP_SECS => {
             "has no restorable point".into()
@@ -45,7 +45,7 @@ pub(super) fn backup(set: ReplicaSet) -> Option<Finding> {
 }
 
 pub(super) fn backup_gaps(view: &View) -> Option<Finding> {
-    let masters = view.sets().into_iter().filter_map(|set| set.serving()?.health.vitals.as_ref());
+    let masters = view.sets().into_iter().filter_map(|set| Some(&set.serving()?.health.vitals));
     let text = describe_backup_gaps(masters.map(|vitals| vitals.backup_gaps).max()?)?;
     Some(Finding::note(Code::BackupGap, &text))
 }

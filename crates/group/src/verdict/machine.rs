@@ -42,42 +42,24 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
         };
         return vec![Finding::failure(Code::Absent, &text).about(machine)];
     };
+    let vitals = &health.vitals;
     let no_copy =
         |why| Finding::failure(Code::NoCopy, &format!("does not count as a copy: {why}."));
     let left_out =
         || set.is_left_out(card).then_some("the master has removed it from the in-sync set");
     let mut found = Vec::from_iter(health.why_no_copy().or_else(left_out).map(no_copy));
-    found.extend(health.vitals.as_ref().and_then(disk_error));
-    let is_stopping = health.vitals.as_ref().is_some_and(|it| it.is_stopping);
-    found.extend(is_stopping.then(|| Finding::failure(Code::Stopping, "is shutting down.")));
+    found.extend(disk_error(vitals));
+    found.extend(vitals.is_stopping.then(|| Finding::failure(Code::Stopping, "is shutting down.")));
     // Each of these also keeps a port from answering.
     if found.is_empty() {
         found.extend(ports(view, machine));
-        found.extend(health.vitals.as_ref().and_then(files));
+        found.extend(files(vitals));
     }
-    match &health.vitals {
-        Some(it) => found.extend(
-            [
-                disk_space(it),
-                limping(set, machine),
-                memory(set, it),
-                clock(view, it),
-                certificate(it),
-            ]
-            .into_iter()
-            .flatten(),
-        ),
-        None => found.push(Finding::warning(
-            Code::OlderRelease,
-            "runs an older release, which does not report its disk, memory and clock. Upgrade it.",
-        )),
-    }
-    if !machine.has_module_types && view.cards().any(|it| it.health.holds_module_types) {
-        found.push(Finding::warning(
-            Code::OlderRelease,
-            "runs an older release, which cannot take the group's JSON documents and Bloom filters. Upgrade it.",
-        ));
-    }
+    found.extend(disk_space(vitals));
+    found.extend(limping(set, machine));
+    found.extend(memory(set, vitals));
+    found.extend(clock(view, vitals));
+    found.extend(certificate(vitals));
     found.extend(bus(view, machine));
     found.extend(reaches_nobody(view, machine));
     found.into_iter().map(|it| it.about(machine)).collect()
@@ -85,8 +67,7 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
 
 /// Adds a hung disk to a machine's last verdict, since that disk may keep the machine from judging again.
 pub fn with_disk_error(status: Status, card: &Card) -> Status {
-    let finding =
-        card.health.vitals.as_ref().and_then(disk_error).filter(|_| status.state == State::Ok);
+    let finding = disk_error(&card.health.vitals).filter(|_| status.state == State::Ok);
     match finding {
         Some(finding) => status.with([finding.about(&card.me)]),
         None => status,
@@ -138,7 +119,7 @@ fn files(vitals: &Vitals) -> Option<Finding> {
 fn limping(set: ReplicaSet, machine: &Machine) -> Option<Finding> {
     let (master, own) = (set.master()?, set.view.vitals(machine.id)?);
     let effect = match set.is_copy(machine.id) {
-        _ if !master.health.vitals.as_ref()?.limping.contains(&own.incarnation) => return None,
+        _ if !master.health.vitals.limping.contains(&own.incarnation) => return None,
         _ if master.me.id == machine.id => {
             let is_better = |it: &&Card| it.me.id != machine.id && !is_impaired(set.view, &it.me);
             let remedy = set
@@ -183,7 +164,7 @@ fn memory(set: ReplicaSet, vitals: &Vitals) -> Option<Finding> {
         set.cards()
             .map(|card| &card.health)
             .filter(|it| it.is_member || it.is_copy())
-            .filter_map(|it| it.vitals.as_ref())
+            .map(|it| &it.vitals)
     };
     // The smallest figure has the fewest buffers in it.
     let needed = copies().map(|it| it.memory_used).min()?;

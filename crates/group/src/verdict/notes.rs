@@ -40,15 +40,15 @@ pub(super) fn all(view: &View) -> Vec<Finding> {
     notes
 }
 
-/// A note, so that a full store passes `--strict`, as in 0.3.0.
+/// A note, so that a full store passes `--strict`.
 fn out_of_memory(master: &Card) -> Option<Finding> {
-    master.health.vitals.as_ref().filter(|it| it.is_out_of_memory)?;
+    master.health.vitals.is_out_of_memory.then_some(())?;
     let text = "is out of memory, and refuses new data with OOM. Delete data, raise maxmemory, or give the machines more memory.";
     Some(Finding::note(Code::OutOfMemory, text).about(&master.me))
 }
 
 fn remarks(card: &Card) -> impl Iterator<Item = Finding> {
-    card.all_remarks().into_iter().map(|Remark { code, text }| match code {
+    card.remarks.iter().cloned().map(|Remark { code, text }| match code {
         Code::UnreadSource => Finding::failure(code, &text).about(&card.me),
         Code::NoPassword => Finding::note(code, &text),
         _ => Finding {
@@ -68,16 +68,7 @@ fn replaced(view: &View, machine: &Machine) -> Finding {
 
 /// The machines' secrets from before the last change of a password that are still valid.
 pub fn old_secrets(view: &View) -> Vec<Finding> {
-    let mut late =
-        view.roster.machines.values().filter(|it| view.accepts_old_secret(it)).peekable();
-    if late.peek().is_some() && !view.roster.can_renew() {
-        let older = view.roster.active().filter(|it| it.renewed.is_none());
-        let older = Vec::from_iter(older.map(Machine::title)).join(", ");
-        let text = format!(
-            "The machines keep their old secrets until these are upgraded or removed: {older}."
-        );
-        return vec![Finding::note(Code::OldSecret, &text)];
-    }
+    let late = view.roster.machines.values().filter(|it| view.accepts_old_secret(it));
     let note = |machine: &Machine| {
         let text = match (view.card(machine.id), removal(view, machine)) {
             (Some(_), _) if view.cards().any(|it| !it.health.can_save()) => {
@@ -95,7 +86,7 @@ pub fn old_secrets(view: &View) -> Vec<Finding> {
 }
 
 fn refused_reload(card: &Card) -> Option<Finding> {
-    let vitals = card.health.vitals.as_ref()?;
+    let vitals = &card.health.vitals;
     let remedy = match vitals.next_trust {
         Some(_) => "It takes the new files once the other machines have matching ones.",
         None => "Correct the files, and send it SIGHUP again.",
@@ -113,7 +104,7 @@ fn other_servers(view: &View) -> Vec<Finding> {
     const COUNTS: &str = "counts as a copy: writes wait for it, and it may become the master. \
                           To end that, stop it or restart it with replica-priority 0.";
     const LEADS: &str = "is its master. Run `redoubt group switchover`.";
-    let followers = view.cards().flat_map(|it| &it.health.vitals).flat_map(|it| &it.outsiders);
+    let followers = view.cards().flat_map(|it| &it.health.vitals.outsiders);
     let mut found = BTreeMap::from_iter(
         followers.map(|(at, is_member)| (at, if *is_member { COUNTS } else { FOLLOWS })),
     );
@@ -137,7 +128,7 @@ fn other_servers(view: &View) -> Vec<Finding> {
 }
 
 fn foreign_file(card: &Card) -> Option<Finding> {
-    let path = card.health.vitals.as_ref()?.foreign_file.as_ref()?;
+    let path = card.health.vitals.foreign_file.as_ref()?;
     let text = format!(
         "did not write {path}, and a restart does not restore the group from that file. `redoubt backup restore` does. Afterwards move the file elsewhere."
     );

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::view::example::{Group, MB};
-use crate::wire::{Goal, NO_PASSWORD, Roster, Sample, ShardId, Verification, show_id};
+use crate::wire::{Goal, Roster, Sample, ShardId, Verification, show_id};
 
 impl Group {
     /// The state, the codes, and the impaired machines.
@@ -57,11 +57,6 @@ fn the_latest_record_outranks_what_a_machine_says_of_itself() {
         (it.health(0).offset, it.health(1).is_master) = (1, true);
     });
     assert_eq!(replaced.view().set(None).serving().map(|it| it.me.id), Some(1));
-    // The third machine runs an older release.
-    check("degraded no-copy few-machines", |it| {
-        [0, 1].into_iter().for_each(|id| know(it, id, 1, &[10, 11]));
-        it.vitals(2).incarnation = 12;
-    });
     // The master's card is older than that of the machine that has just joined.
     check("ok", |it| {
         [0, 1].into_iter().for_each(|id| know(it, id, 1, &[10, 11]));
@@ -70,10 +65,9 @@ fn the_latest_record_outranks_what_a_machine_says_of_itself() {
 }
 
 #[test]
-fn choices_and_unknown_facts_only_warn() {
+fn choices_and_risks_only_warn() {
     check("ok async", |it| it.health(0).is_sync = false);
     check("ok min-copies", |it| it.health(0).min_copies = 3);
-    check("ok older-release", |it| it.health(0).vitals = None);
     check("ok certificate", |it| it.vitals(1).certificate_left = Some(1_000_000));
     check("ok", |it| it.vitals(1).certificate_left = Some(2_000_000));
     check("ok backup", |it| it.vitals(0).backup_age = Some(61));
@@ -246,17 +240,6 @@ fn nobody_is_told_to_remove_a_machine_that_may_have_the_only_copy() {
 }
 
 #[test]
-fn the_sentences_of_an_older_card_become_notes() {
-    check("ok options no-password other-group", |it| {
-        let card = it.card(1);
-        (card.revision, card.advice) = (0, vec!["Remove its --from.".into()]);
-        card.problems = [NO_PASSWORD, "x belongs to another group", "Machine 2 does not answer."]
-            .map(String::from)
-            .into();
-    });
-}
-
-#[test]
 fn tools_believe_the_machine_that_hears_the_most_others() {
     let seen_by = |ids: &[Id]| {
         let mut group = Group::plain(3);
@@ -309,17 +292,4 @@ fn a_silent_master_serves_elsewhere_only_while_another_machine_follows_it() {
         group.health(2).is_linked = false;
         assert!(!group.view().is_served_elsewhere(1));
     }
-}
-
-#[test]
-fn a_machine_that_cannot_take_the_data_is_named() {
-    let upgrade = |group: &mut Group, ids: &[u64]| {
-        let machines = group.roster.machines.values_mut();
-        machines.for_each(|it| it.has_module_types = ids.contains(&it.id));
-    };
-    check("ok", |it| upgrade(it, &[0, 1]));
-    check("ok older-release", |it| {
-        upgrade(it, &[0, 1]);
-        it.health(0).holds_module_types = true;
-    });
 }

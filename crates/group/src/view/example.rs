@@ -2,8 +2,7 @@
 
 use super::View;
 use crate::wire::{
-    Card, Goal, Health, Id, Lead, Machine, Place, REVISION, Report, Roster, ShardId, Sharding,
-    Vitals,
+    Card, Goal, Health, Id, Lead, Machine, Place, Report, Roster, ShardId, Sharding, Vitals,
 };
 use membership::Slots;
 use std::collections::BTreeMap;
@@ -39,7 +38,7 @@ impl Group {
                 min_copies: count.min(2),
                 keys: Some(1),
                 master: Some(("m0".into(), 6380)),
-                vitals: Some(vitals),
+                vitals,
                 ..Health::default()
             };
             let me = Machine {
@@ -47,10 +46,10 @@ impl Group {
                 host: format!("m{id}"),
                 data_port: 6380,
                 sentinel_port: 26379,
-                renewed: Some(0),
+                has_module_types: true,
                 ..Machine::default()
             };
-            (id, Card { me, health, revision: REVISION, ..Card::default() })
+            (id, Card { me, health, ..Card::default() })
         };
         let roster = Roster { is_established: true, ..Roster::default() };
         Group { roster, cards: (0..count).map(card).collect() }.listed()
@@ -108,6 +107,6 @@ impl Group {
     }
 
     pub fn vitals(&mut self, id: Id) -> &mut Vitals {
-        self.health(id).vitals.as_mut().unwrap()
+        &mut self.health(id).vitals
     }
 }

@@ -1,7 +1,7 @@
 //! The machines that hold the same data. What differs between a shard and a plain group is read here, so that rules need not ask.
 
 use super::{Phase, View};
-use crate::wire::{Card, Id, InSyncSet, Lead, Machine, ShardId, Verification};
+use crate::wire::{Card, Id, Lead, Machine, ShardId, Verification};
 use membership::Reason;
 
 /// A shard, or all machines of a plain group.
@@ -105,19 +105,13 @@ impl<'a> ReplicaSet<'a> {
     /// Whether a machine of a plain group takes itself for a member, although a later record than its own lacks it.
     pub fn is_left_out(self, card: &Card) -> bool {
         let is_claimed = card.health.is_member && self.view.layout().is_none();
-        let Some(own) = card.health.vitals.as_ref().filter(|_| is_claimed) else { return false };
-        let known = self.cards().filter_map(|it| it.health.vitals.as_ref()?.in_sync.as_ref());
-        // An older release does not tell its record, so only the master's can be trusted to be as late.
-        let is_later = |set: &InSyncSet| match &own.in_sync {
-            Some(its) => set > its,
-            None => self.cards().any(|it| {
-                it.health.is_serving()
-                    && it.health.vitals.as_ref().is_some_and(|it| it.in_sync.as_ref() == Some(set))
-            }),
-        };
-        known.max().is_some_and(|set| {
-            own.incarnation != 0 && is_later(set) && !set.incarnations.contains(&own.incarnation)
-        })
+        let own = &card.health.vitals;
+        let latest = self.cards().filter_map(|it| it.health.vitals.in_sync.as_ref()).max();
+        is_claimed
+            && own.incarnation != 0
+            && latest.zip(own.in_sync.as_ref()).is_some_and(|(latest, its)| {
+                latest > its && !latest.incarnations.contains(&own.incarnation)
+            })
     }
 
     /// The cards of its copies.
@@ -140,8 +134,7 @@ impl<'a> ReplicaSet<'a> {
                     - view.roster.active().filter(|it| voters.contains(&it.id)).count(),
             },
             None => {
-                // Release 0.2.0 does not tell their number.
-                let seats = master.vitals.as_ref().map_or(view.size(), |it| it.voters);
+                let seats = master.vitals.voters;
                 let working = able.filter(|card| card.health.is_seated).count().min(seats);
                 Votes { seats, working, stale: seats.saturating_sub(view.size()) }
             }

@@ -123,7 +123,7 @@ pub struct Progress {
     pub is_complete: bool,
     /// Its subscribers have moved to that master.
     pub has_arrived: bool,
-    /// Its last look has found no source, or a fenced one. Release 0.3.0 never says so.
+    /// Its last look has found no source, or a fenced one.
     pub misses_source: bool,
     /// The source's process, if it has reached one.
     pub run_id: String,

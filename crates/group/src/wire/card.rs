@@ -1,8 +1,8 @@
 //! The argument and the reply of SENTINEL GROUP, as JSON. Both carry whole states, so they may be lost or repeated.
 
 use super::{
-    Code, Found, Health, Holding, Id, Loss, Machine, Order, Progress, RECORD_SETTINGS, Roster,
-    Rotation, Sharding, Verification, is_hash, is_login_name,
+    CardConstants, Code, Found, Health, Holding, Id, Loss, Machine, Order, Progress,
+    RECORD_SETTINGS, Roster, Rotation, Sharding, Verification, is_hash, is_login_name,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,11 +15,9 @@ pub const LOGIN_IN_DOUBT: &str = "Most machines do not answer, so the password m
 pub const NO_PASSWORD: &str = "The group has no password, and its users outrank REDOUBT_PASSWORD. To set one, run \
      `redoubt group password` with --dir on a machine.";
 
-/// The tool of 0.3.0 shows those of [`Card::problems`] that contain these words.
-pub const ANOTHER_GROUP: &str = "another group";
-
-/// See [`Card::revision`].
-pub const REVISION: u32 = 1;
+/// Why a machine without [`Machine::has_module_types`] is refused. Its subject goes before it.
+pub const OLDER_RELEASE: &str = "runs a release older than 0.5.0, which cannot run beside this one. Stop all machines that run it, \
+     and start them with this release";
 
 /// Something that only one machine knows, for the verdict.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +35,7 @@ pub enum Request {
     Status,
     /// Here is another machine's card.
     Exchange(Box<Card>),
-    /// The same from a machine with shards. Releases before 0.3.0 refuse it, and so never join such a group.
+    /// The same from a machine with shards. Release 0.5.0 sends and expects it.
     ShardExchange(Box<Card>),
     /// Add this to what the roster says of shards.
     Amend(Sharding),
@@ -86,19 +84,18 @@ pub struct Card {
     pub users: Option<Vec<User>>,
     /// Neither a master nor most machines confirm its copy, so only a member's login may change anything here.
     pub doubts_logins: bool,
-    /// What should change in its options, in sentences.
-    pub advice: Vec<String>,
     /// Present while it watches a server that the group moves in from.
     pub moving: Option<Progress>,
     /// In a reply, its clock in Unix milliseconds.
     pub clock: Option<u64>,
-    /// What its release understands: 0 up to 0.3.0, and 1 from 0.4.0 on.
-    pub revision: u32,
-    /// See [`Card::add_remark`].
+    /// What only this machine knows.
     pub remarks: Vec<Remark>,
-    /// What its own verdict says. Releases before 0.4.0 do not tell.
+    /// What its own verdict says. `None` until it is a member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<Summary>,
+    /// See [`CardConstants`].
+    #[serde(flatten, skip_deserializing)]
+    pub constants: CardConstants,
 }
 
 /// Enough of a verdict to tell whether it is out of date.
@@ -128,8 +125,9 @@ pub struct Offer {
     /// Its `--shards`, and what goes with that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sharding: Option<Sharding>,
-    /// What it has found at its `--from`. Releases before 0.3.0 do not tell.
-    pub found: Option<Found>,
+    /// What it has found at its `--from`.
+    #[serde(deserialize_with = "super::or_default")]
+    pub found: Found,
     /// It is about to found a group alone.
     pub is_alone: bool,
 }
@@ -169,40 +167,16 @@ impl Card {
             _ if self.doubts_logins && !is_login_name(user) => {
                 Err(format!("TRYAGAIN {LOGIN_IN_DOUBT}"))
             }
-            // An older machine would join as if there were no shards.
-            Request::Exchange(asker)
-                if self.me.place.is_some()
-                    && asker.roster.is_none()
-                    && asker.offer.found.is_none() =>
-            {
-                Err("ERR This group has shards, which need Redoubt 0.3.0 or later".into())
+            Request::Exchange(asker) if !asker.me.has_module_types => {
+                Err(format!("ERR The calling machine {OLDER_RELEASE}."))
             }
             _ => Ok(()),
         }
     }
 
-    /// Adds a remark, also where 0.3.0 looks for it.
+    /// Adds a remark.
     pub fn add_remark(&mut self, code: Code, text: String) {
-        let older = if matches!(code, Code::Options | Code::LeftBehind) {
-            &mut self.advice
-        } else {
-            &mut self.problems
-        };
-        older.push(text.clone());
         self.remarks.push(Remark { code, text });
-    }
-
-    /// Its remarks, whatever its release.
-    pub fn all_remarks(&self) -> Vec<Remark> {
-        if self.revision > 0 {
-            return self.remarks.clone();
-        }
-        let problems = self.problems.iter().filter_map(|text| match text.as_str() {
-            NO_PASSWORD => Some((Code::NoPassword, text)),
-            _ => text.contains(ANOTHER_GROUP).then_some((Code::OtherGroup, text)),
-        });
-        let advice = self.advice.iter().map(|text| (Code::Options, text));
-        advice.chain(problems).map(|(code, text)| Remark { code, text: text.clone() }).collect()
     }
 
     fn check(&self) -> Result<(), String> {

@@ -37,9 +37,6 @@ pub struct Health {
     pub has_record: bool,
     /// The sentinel holds one.
     pub has_voted: bool,
-    /// The data has JSON documents or Bloom filters.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub holds_module_types: bool,
     /// The size of the in-sync set.
     pub copies: u64,
     /// The data node's values of [`RECORD_SETTINGS`].
@@ -54,7 +51,7 @@ pub struct Health {
     pub seen: Vec<String>,
     /// The fewest copies with which writes are accepted.
     pub min_copies: u64,
-    /// The number of keys. Releases that compute no digests do not tell it.
+    /// The number of keys. `None` until the data node runs.
     pub keys: Option<u64>,
     /// The data node's latest digest, with its round, until a full sync replaces that data.
     pub digest: Option<(u64, Sample)>,
@@ -63,8 +60,9 @@ pub struct Health {
     /// Present with `--shards`, once the data node runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<Box<Report>>,
-    /// `None` from 0.2.0.
-    pub vitals: Option<Vitals>,
+    /// Its disk, memory and clock.
+    #[serde(deserialize_with = "super::or_default")]
+    pub vitals: Vitals,
 }
 
 /// How much data a machine has.
@@ -88,7 +86,7 @@ impl Health {
 
     /// False while its disk stores nothing.
     pub fn can_save(&self) -> bool {
-        self.vitals.as_ref().is_none_or(|it| it.disk_error.is_none())
+        self.vitals.disk_error.is_none()
     }
 
     /// Whether its vote must be seated before it counts.
@@ -151,9 +149,8 @@ pub enum Sample {
     /// It was saving, syncing, paused or too slow.
     Busy,
     /// It did not answer or did not count as a copy.
+    #[serde(alias = "Older")] // In stored results.
     NoCopy,
-    /// Its release computes no digests.
-    Older,
 }
 
 impl Sample {

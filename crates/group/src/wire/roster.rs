@@ -4,8 +4,8 @@
 //! [`Roster::merge`] gives the same result in any order. No write's safety depends on it.
 
 use super::{
-    Attempt, Goal, Id, Loss, Origin, Place, Rotation, Rotations, SHARDED_MACHINES_MAX, Server,
-    ShardId, Sharding, is_hash, is_name, show_id,
+    Attempt, Goal, Id, Loss, Origin, Place, RosterConstants, Rotation, Rotations,
+    SHARDED_MACHINES_MAX, Server, ShardId, Sharding, is_hash, is_name, show_id,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,9 +42,10 @@ pub struct Machine {
     pub login_hash: String,
     /// That of its next or previous secret, which is valid too during a renewal.
     pub second_hash: Option<String>,
-    /// The last [`Roster::renewal_round`] that it has completed. `None` if it runs 0.2.0.
-    pub renewed: Option<u64>,
-    /// Its release has JSON documents and Bloom filters.
+    /// The last [`Roster::renewal_round`] that it has completed.
+    #[serde(deserialize_with = "super::or_default")]
+    pub renewed: u64,
+    /// Its last process ran 0.5.0 or later.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_module_types: bool,
     /// Empty until it knows its address.
@@ -144,11 +145,6 @@ pub struct Roster {
     pub is_established: bool,
     /// The group is moving in, and may still have servers that know nothing of the members' logins.
     pub has_guests: bool,
-    /// `isolation-timeout` has a default, which it lacks in groups that 0.2.0 has founded.
-    pub has_isolation_default: bool,
-    /// It was founded by 0.5.0 or later. `down-after-milliseconds` is then `auto`, and other servers only follow.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub has_new_defaults: bool,
     /// Present if it has moved in.
     pub inherited: Option<Inherited>,
     /// The overlap that ends first, or else the latest change of a password.
@@ -163,14 +159,14 @@ pub struct Roster {
     pub alone_since: Option<u64>,
     /// Present if it was founded with `--from`.
     pub origin: Option<Origin>,
-    /// The group's password guards the client port during the move, and the source's name is checked. Moves of 0.3.0 lack both.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub has_guarded_move: bool,
     /// The latest attempt to end the move from a server.
     pub cutover: Option<Attempt>,
     /// The last possible loss that an operator has confirmed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmed_loss: Option<Loss>,
+    /// See [`RosterConstants`].
+    #[serde(flatten, skip_deserializing)]
+    pub constants: RosterConstants,
 }
 
 impl Roster {
@@ -207,12 +203,7 @@ impl Roster {
 
     /// Whether this machine still has a secret from before the last rotation.
     pub fn owes_renewal(&self, machine: &Machine) -> bool {
-        machine.renewed.unwrap_or(0) < self.renewal_round()
-    }
-
-    /// False while a machine has 0.2.0, whose data node keeps the first hash that it learns for each member.
-    pub fn can_renew(&self) -> bool {
-        self.active().all(|machine| machine.renewed.is_some())
+        machine.renewed < self.renewal_round()
     }
 
     /// The shards that were given up. Such a loss has a time in place of an epoch.
@@ -292,15 +283,7 @@ impl Roster {
     pub fn merge(&mut self, other: &Roster) {
         self.group = self.group.min(other.group);
         for machine in other.machines.values() {
-            // An older machine passes entries on without the fields that it does not know.
-            let rank = |it: &Machine| {
-                (
-                    it.serial,
-                    std::cmp::Reverse((it.started, it.run)),
-                    it.renewed,
-                    it.has_module_types,
-                )
-            };
+            let rank = |it: &Machine| (it.serial, std::cmp::Reverse((it.started, it.run)));
             if self.machines.get(&machine.id).is_none_or(|own| rank(own) < rank(machine)) {
                 self.machines.insert(machine.id, machine.clone());
             }
@@ -315,9 +298,6 @@ impl Roster {
             *own = theirs.max(own).clone();
         }
         self.is_established |= other.is_established;
-        self.has_isolation_default |= other.has_isolation_default;
-        self.has_new_defaults |= other.has_new_defaults;
-        self.has_guarded_move |= other.has_guarded_move;
         self.has_guests &= other.has_guests;
         if let Some((ours, theirs)) = self.sharding.as_mut().zip(other.sharding.as_ref()) {
             ours.merge(theirs);

@@ -1,14 +1,14 @@
 //! Changes of passwords.
 //!
-//! Each user may have an overlap. A master of any release ends only the roster's *current* rotation, and 0.3.0 stores no other.
+//! Each user may have an overlap. The master ends only the roster's *current* rotation.
 //! Invariant: **the current rotation is the overlap that ends first.** Any machine that knows the others restores that.
 
 /// The most overlaps at a time.
 pub const OVERLAPS_MAX: usize = 64;
 /// Ended ones are kept for a while, so that a machine that was away does not bring them back.
 const ENDED_MAX: usize = 16;
-/// An overlap needs a new serial to become current. Its own follows this prefix in [`Rotation::old`], where 0.3.0 passes it on and
-/// matches it with no password. So an outdated overlap never outranks a later change of its user.
+/// An overlap needs a new serial to become current. Its own follows this prefix in [`Rotation::old`], where it
+/// matches no password. So an outdated overlap never outranks a later change of its user.
 const OWN_SERIAL: &str = "serial ";
 
 use serde::{Deserialize, Serialize};
@@ -120,19 +120,10 @@ mod tests {
     use crate::wire::Roster;
     use stdx::Prng;
 
-    /// The first `older` machines, among them the master, keep only the current rotation.
-    fn tell(rosters: &mut [Roster; 3], older: usize, from: usize, to: usize) {
-        let card = rosters[from].clone();
-        match &mut rosters[to] {
-            own if to < older => own.rotation = own.rotation.take().max(card.rotation),
-            own => own.merge(&card),
-        }
-    }
-
     #[test]
-    fn each_users_last_overlap_ends_on_time_whatever_the_masters_release() {
+    fn each_users_last_overlap_ends_on_time() {
         for seed in 0..200 {
-            let (mut prng, older) = (Prng::new(seed), seed as usize % 3);
+            let mut prng = Prng::new(seed);
             let mut rosters: [Roster; 3] = Default::default();
             let mut open = BTreeMap::new();
             for now in 0..1200 {
@@ -156,7 +147,8 @@ mod tests {
                         new,
                     });
                 }
-                tell(&mut rosters, older, prng.below(3) as usize, prng.below(3) as usize);
+                let card = rosters[prng.below(3) as usize].clone();
+                rosters[prng.below(3) as usize].merge(&card);
                 if let Some(due) =
                     rosters[0].rotation.as_mut().filter(|it| !it.is_done && it.until <= now)
                 {

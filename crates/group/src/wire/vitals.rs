@@ -54,7 +54,7 @@ pub struct Vitals {
     pub set_aside_bytes: u64,
     /// Its data node's incarnation, in sync mode.
     pub incarnation: Id,
-    /// The newest committed record that it knows. Releases before 0.5.0 do not tell.
+    /// The newest committed record that it knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_sync: Option<InSyncSet>,
     /// On a master: the incarnations that limp, which may include its own.
@@ -88,7 +88,7 @@ pub struct Vitals {
     pub backup_gaps: u64,
     /// The seconds until its TLS certificate expires.
     pub certificate_left: Option<u64>,
-    /// Its certificates in force. Releases before 0.5.0 do not tell.
+    /// Its certificates in force.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trust: Option<Trust>,
     /// Those that it will take as soon as the other machines accept them.

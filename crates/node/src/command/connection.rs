@@ -211,14 +211,10 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             name = Some(valid_name(args.at(at + 1))?);
             at += 2;
         } else if args.is(at, "router") {
-            // Older nodes refuse any new option, so a router with JSON and Bloom filters says the word twice.
-            let is_current = more >= 1 && args.is(at + 1, "router");
-            if !is_current {
-                cx.node.note_older_router(&cx.session.info);
-            }
             cx.node.greet_router(&cx.session.info)?;
             crate::replay::counts::note_arrival(cx.node, cx.session);
-            at += 1 + usize::from(is_current);
+            // See `topology::ROUTER_HELLO`.
+            at += 1 + usize::from(more >= 1 && args.is(at + 1, "router"));
         } else if args.is(at, "expect") && more == 1 {
             cx.node.confirm_identity(args.at(at + 1))?;
             cx.reply.ok();

@@ -16,7 +16,6 @@ pub const INFO: Command<NodeFn> = Command::new(
         .doc("O(1)", "Describes the server, in sections.")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
     |cx, args| {
-        cx.session.info.numbered.note_info(args);
         let text = text(cx, args);
         cx.reply.verbatim("txt", text.as_bytes());
         Ok(After::Done)

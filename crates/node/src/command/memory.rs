@@ -1,9 +1,10 @@
 //! MEMORY: what keys and the server cost.
 
-use crate::status::{KeyspaceWalk, MemoryReport, human_bytes};
+use crate::status::{KeyspaceWalk, MemoryReport};
 use crate::{After, NodeCtx, NodeFn};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, KeyFlags, at};
 use resp::{Args, Reply};
+use stdx::human_bytes;
 
 type Result = std::result::Result<After, CommandError>;
 

@@ -64,9 +64,6 @@ impl Node {
         if let Some(error) = self.refuse_router(&session.info, flags) {
             return Admission::Refuse(error);
         }
-        if let Some(error) = crate::module_types::refuse_router(&session.info, spec.group) {
-            return Admission::Refuse(error);
-        }
         if let Some(error) = crate::replay::refusal(session, flags) {
             return Admission::Refuse(error);
         }

@@ -4,7 +4,7 @@ use crate::exec::LOADING;
 use crate::pubsub::Topic;
 use crate::session::NAME_BYTES;
 use crate::status::KeyspaceWalk;
-use crate::{ClientInfo, Mode, Next, Node, Session, Worker};
+use crate::{Mode, Next, Node, Session, Worker};
 use commands::CommandError;
 use keyspace::{Database, StripeMask};
 use resp::{Args, OwnedArgs, Reply};
@@ -35,7 +35,7 @@ pub(crate) fn run(
             let (number, is_spread) =
                 parse_database(node, args.at(2)).ok_or(CommandError::SYNTAX)?;
             if let Err(why) = node.managed.check_layout(number, is_spread) {
-                // An older router would take a mere error for that of another make of server, and go on.
+                // The router would take a mere error for that of another make of server, and go on.
                 reply.error(&why);
                 return Ok(Next::Close);
             }
@@ -137,7 +137,9 @@ fn layout(
     // Before the count, so that of two routers at least one sees the other.
     session.info.numbered.layout.store(claim as u8, Relaxed);
     let clients = node.clients.all();
-    let count = |layout: Layout| clients.iter().filter(|it| layout_of(it) == layout as u8).count();
+    let count = |layout: Layout| {
+        clients.iter().filter(|it| it.numbered.layout.load(Relaxed) == layout as u8).count()
+    };
     let mut held = node.keyspace.hold(StripeMask::default());
     let walk = KeyspaceWalk::over(node, &mut held, worker.now, &mut worker.rng);
     let keys = |database| walk.routed.get(&database).map_or(0, |sums| sums.keys as usize);
@@ -150,12 +152,4 @@ fn layout(
     reply.array(counts.len());
     counts.into_iter().for_each(|count| reply.count(count));
     Ok(Next::Continue)
-}
-
-/// A router of 0.1.0 names no database, and always spreads.
-fn layout_of(client: &ClientInfo) -> u8 {
-    match client.numbered.database() {
-        None if client.is_router.load(Relaxed) => Layout::Spread as u8,
-        _ => client.numbered.layout.load(Relaxed),
-    }
 }

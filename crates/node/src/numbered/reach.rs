@@ -41,7 +41,7 @@ pub(crate) fn shown_pinned(
     command: CommandRef,
     args: &Args<'_>,
 ) -> Option<Vec<u16>> {
-    if is_cluster_client(node, session) && !walks_everything(config, &session.info, args) {
+    if is_cluster_client(node, session) && !walks_everything(config, &session.info) {
         return Some(Vec::new());
     }
     permitted_pinned(node, session, command, args)
@@ -71,21 +71,6 @@ fn is_cluster_client(node: &Node, session: &Session) -> bool {
 }
 
 /// Whether such a client asks for the keys of whole databases too.
-fn walks_everything(config: &config::Config, client: &ClientInfo, args: &Args<'_>) -> bool {
-    let names = crate::lock(&client.names);
-    let is_anonymous = names.name.is_empty() && names.lib_name.is_empty();
-    config.walk_whole_databases
-        || names.name == stdx::STORED_NAMES_CLIENT
-        || (is_anonymous
-            && client.numbered.has_probed.load(Relaxed)
-            && is_scan_of_released_tool(args))
-}
-
-/// The restore and the console of 0.3.0 need every key but do not name themselves, so their exact requests identify them.
-/// Another client that sends the same requests gets the replies of 0.3.0.
-fn is_scan_of_released_tool(args: &Args<'_>) -> bool {
-    matches!(
-        args.iter().collect::<Vec<_>>()[..],
-        [b"SCAN", _, b"COUNT", b"2000" | b"250"] | [b"SCAN", _, b"MATCH", _, b"COUNT", b"2500"]
-    )
+fn walks_everything(config: &config::Config, client: &ClientInfo) -> bool {
+    config.walk_whole_databases || crate::lock(&client.names).name == stdx::STORED_NAMES_CLIENT
 }

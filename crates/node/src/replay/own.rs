@@ -49,7 +49,7 @@ pub(crate) enum Excuse {
     Allowed,
 }
 
-/// Routers of older releases have no ID. Their tunnels pass on any command, `ROUTER OWN` included, without a warning.
+/// A connection without a router's ID may be a tunnel, which passes on any command, `ROUTER OWN` included.
 pub(crate) fn is_trusted(session: &Session) -> bool {
     session.info.is_vouched_for
         && session.info.router_id != replay::UNNAMED

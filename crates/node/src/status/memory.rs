@@ -3,6 +3,7 @@
 use super::{Fields, KeyspaceWalk, Source, Value};
 use crate::{ClientKind, MemoryFacts, Node};
 use std::sync::atomic::Ordering::Relaxed;
+use stdx::human_bytes;
 
 /// The figures at one moment, in bytes.
 pub(crate) struct MemoryReport {
@@ -78,22 +79,6 @@ impl MemoryReport {
     pub(crate) fn peak_percent(&self) -> f64 {
         ratio(self.facts.used_memory, self.facts.used_memory_peak) * 100.0
     }
-}
-
-/// Bytes with a unit and two decimals, as `used_memory_human` shows them.
-/// Source: redis 7.0 `util.c:bytesToHuman`.
-pub(crate) fn human_bytes(bytes: u64) -> String {
-    if bytes < 1024 {
-        return format!("{bytes}B");
-    }
-    let mut value = bytes as f64 / 1024.0;
-    for unit in ["K", "M", "G", "T"] {
-        if value < 1024.0 {
-            return format!("{value:.2}{unit}");
-        }
-        value /= 1024.0;
-    }
-    format!("{value:.2}P")
 }
 
 pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
@@ -180,25 +165,4 @@ fn policy(src: &Source<'_>, out: &mut Fields) {
 fn with_human(out: &mut Fields, name: &'static str, bytes: u64) {
     out.add(name, bytes);
     out.add(format!("{name}_human"), human_bytes(bytes));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_for_people() {
-        for (bytes, text) in [
-            (0, "0B"),
-            (1023, "1023B"),
-            (1024, "1.00K"),
-            (1536, "1.50K"),
-            (1 << 20, "1.00M"),
-            (25_276_063_744, "23.54G"),
-            (3 << 40, "3.00T"),
-            (5 << 50, "5.00P"),
-        ] {
-            assert_eq!(human_bytes(bytes), text);
-        }
-    }
 }

@@ -11,7 +11,7 @@ use structures::crc64::crc64;
 
 use crate::model::{Model, as_ref, every_form, random, read};
 use crate::old::{listpack, string, ziplist};
-use crate::server::{RealServer, Reply};
+use crate::server::{Bulks, RealServer, Reply};
 
 /// A payload with a right footer around any bytes.
 fn sealed(body: &[u8], version: u16) -> Vec<u8> {
@@ -72,7 +72,7 @@ fn our_payloads_restore_in_a_real_server() {
                 assert_eq!(Model::of(&restored), model, "{name}");
                 let key = name.as_bytes();
                 let reply = server.run(&[b"RESTORE", key, b"0", &payload, b"REPLACE"]);
-                assert_eq!(reply, Reply::Status("OK".into()), "{name}");
+                assert_eq!(reply, Reply::Simple("OK".into()), "{name}");
                 assert_eq!(server.content(key), model, "{name}");
             }
         }
@@ -222,7 +222,7 @@ fn errors_are_those_of_the_real_server() {
     for (payload, expected) in edges() {
         let reply = server.run(&[b"RESTORE", b"k", b"0", &payload, b"REPLACE"]);
         let text = match reply {
-            Reply::Status(text) | Reply::Error(text) => text,
+            Reply::Simple(text) | Reply::Error(text) => String::from_utf8(text).unwrap(),
             other => panic!("{other:?}"),
         };
         assert_eq!(text, expected, "{}", payload.escape_ascii());
@@ -251,11 +251,11 @@ fn libraries() {
     let Some(mut server) = RealServer::start(None, &[]) else { return };
     for (body, text) in cases.iter().zip(ours) {
         let reply = server.run(&[b"FUNCTION", b"RESTORE", &sealed(body, 10)]);
-        assert_eq!(reply, Reply::Error(text));
+        assert_eq!(reply, Reply::Error(text.into()));
     }
     let payload = function_dump_payload([code.as_bytes()], &options);
     let reply = server.run(&[b"FUNCTION", b"RESTORE", &payload]);
-    assert_eq!(reply, Reply::Status("OK".into()));
+    assert_eq!(reply, Reply::Simple("OK".into()));
     assert_eq!(server.text("FCALL f 0"), Reply::Int(7));
     let theirs = server.text("FUNCTION DUMP").bulk();
     assert_eq!(function_restore_payload(&theirs).unwrap(), [code.as_bytes()]);

@@ -273,7 +273,7 @@ fn damaged_payloads_fare_as_in_a_real_server() {
         let crc = structures::crc64::crc64(&body);
         body.extend_from_slice(&crc.to_le_bytes());
         let theirs = server.run(&[b"RESTORE", b"k", b"0", &body, b"REPLACE"]);
-        match (restore_payload(&body, &options), theirs == Reply::Status("OK".into())) {
+        match (restore_payload(&body, &options), theirs == Reply::Simple("OK".into())) {
             (Ok(value), true) => {
                 both += 1;
                 assert_eq!(server.content(b"k"), Model::of(&value), "{}", body.escape_ascii());

@@ -1,33 +1,30 @@
 //! A real redis-server beside the tests, where one is installed.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use net::{Client, Stream};
+pub use resp::Value as Reply;
+
 use crate::model::Model;
 
-/// A reply of the server.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Reply {
-    Status(String),
-    Error(String),
-    Int(i64),
-    Bulk(Vec<u8>),
-    Null,
-    Array(Vec<Reply>),
+/// The strings that a reply must have.
+pub trait Bulks {
+    fn bulk(self) -> Vec<u8>;
+    fn bulks(self) -> Vec<Vec<u8>>;
 }
 
-impl Reply {
-    pub fn bulk(self) -> Vec<u8> {
+impl Bulks for Reply {
+    fn bulk(self) -> Vec<u8> {
         match self {
             Reply::Bulk(bytes) => bytes,
             other => panic!("a bulk string expected, not {other:?}"),
         }
     }
 
-    pub fn bulks(self) -> Vec<Vec<u8>> {
+    fn bulks(self) -> Vec<Vec<u8>> {
         match self {
             Reply::Array(all) => all.into_iter().map(Reply::bulk).collect(),
             other => panic!("an array expected, not {other:?}"),
@@ -38,7 +35,7 @@ impl Reply {
 /// A server in a folder of its own, and a connection to it. Ends with the value.
 pub struct RealServer {
     child: Child,
-    link: BufReader<TcpStream>,
+    link: Client,
     pub dir: tempfile::TempDir,
 }
 
@@ -71,9 +68,10 @@ impl RealServer {
             if let Some(status) = child.try_wait().unwrap() {
                 panic!("redis-server ended at once: {status}; does it refuse the file?");
             }
-            if let Ok(stream) = TcpStream::connect(("127.0.0.1", port)) {
-                stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-                let mut server = RealServer { child, link: BufReader::new(stream), dir };
+            if let Ok(stream) =
+                Stream::connect([([127, 0, 0, 1], port).into()], Duration::from_secs(20))
+            {
+                let mut server = RealServer { child, link: Client::new(stream, usize::MAX), dir };
                 while matches!(server.run(&[b"PING"]), Reply::Error(_)) {
                     std::thread::sleep(Duration::from_millis(25)); // Loading.
                 }
@@ -86,14 +84,7 @@ impl RealServer {
 
     /// Runs one command.
     pub fn run(&mut self, command: &[&[u8]]) -> Reply {
-        let mut bytes = format!("*{}\r\n", command.len()).into_bytes();
-        for part in command {
-            bytes.extend_from_slice(format!("${}\r\n", part.len()).as_bytes());
-            bytes.extend_from_slice(part);
-            bytes.extend_from_slice(b"\r\n");
-        }
-        self.link.get_mut().write_all(&bytes).unwrap();
-        self.reply()
+        self.link.call(command).expect("a reply within the timeout")
     }
 
     /// Runs a command given as text without blanks inside its words; no error may come.
@@ -115,24 +106,24 @@ impl RealServer {
 
     /// What `key` holds, read by ordinary commands.
     pub fn content(&mut self, key: &[u8]) -> Model {
-        let Reply::Status(kind) = self.run(&[b"TYPE", key]) else { panic!("a type expected") };
+        let Reply::Simple(kind) = self.run(&[b"TYPE", key]) else { panic!("a type expected") };
         let pairs = |all: Vec<Vec<u8>>| -> Vec<(Vec<u8>, Vec<u8>)> {
             all.chunks(2).map(|p| (p[0].clone(), p[1].clone())).collect()
         };
         match &kind[..] {
-            "string" => Model::Str(self.run(&[b"GET", key]).bulk()),
-            "list" => Model::List(self.run(&[b"LRANGE", key, b"0", b"-1"]).bulks()),
-            "set" => Model::Set(self.run(&[b"SMEMBERS", key]).bulks().into_iter().collect()),
-            "hash" => {
+            b"string" => Model::Str(self.run(&[b"GET", key]).bulk()),
+            b"list" => Model::List(self.run(&[b"LRANGE", key, b"0", b"-1"]).bulks()),
+            b"set" => Model::Set(self.run(&[b"SMEMBERS", key]).bulks().into_iter().collect()),
+            b"hash" => {
                 Model::Hash(pairs(self.run(&[b"HGETALL", key]).bulks()).into_iter().collect())
             }
-            "zset" => {
+            b"zset" => {
                 let all = self.run(&[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"]).bulks();
                 let pairs = pairs(all).into_iter();
                 let score = |text: Vec<u8>| stdx::parse_f64(&text).unwrap().to_bits();
                 Model::Zset(pairs.map(|(member, text)| (member, score(text))).collect())
             }
-            "stream" => {
+            b"stream" => {
                 let Reply::Array(entries) = self.run(&[b"XRANGE", key, b"-", b"+"]) else {
                     panic!("entries expected")
                 };
@@ -146,7 +137,7 @@ impl RealServer {
                 };
                 Model::Stream(entries.into_iter().map(entry).collect())
             }
-            other => panic!("type {other} of {key:?}"),
+            other => panic!("type {other:?} of {key:?}"),
         }
     }
 
@@ -154,31 +145,6 @@ impl RealServer {
     pub fn save(&mut self) -> Vec<u8> {
         self.text("SAVE");
         read_file(&self.dir.path().join("dump.rdb"))
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.link.read_line(&mut line).expect("a reply within the time-out");
-        line.trim_end().to_string()
-    }
-
-    fn reply(&mut self) -> Reply {
-        let line = self.line();
-        let rest = line.get(1..).unwrap_or_default().to_string();
-        match line.as_bytes().first() {
-            Some(b'+') => Reply::Status(rest),
-            Some(b'-') => Reply::Error(rest),
-            Some(b':') => Reply::Int(rest.parse().unwrap()),
-            Some(b'$') if rest == "-1" => Reply::Null,
-            Some(b'$') => {
-                let mut bytes = vec![0; rest.parse::<usize>().unwrap() + 2];
-                self.link.read_exact(&mut bytes).unwrap();
-                bytes.truncate(bytes.len() - 2);
-                Reply::Bulk(bytes)
-            }
-            Some(b'*') => Reply::Array((0..rest.parse().unwrap()).map(|_| self.reply()).collect()),
-            _ => panic!("no reply: {line:?}"),
-        }
     }
 }
 

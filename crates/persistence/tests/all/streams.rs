@@ -6,7 +6,7 @@ use persistence::rdb::{DecodeOptions, EncodeOptions};
 use structures::{Stream, StreamId, Value, ValueRef};
 
 use crate::mutate::small_stream;
-use crate::server::{RealServer, Reply};
+use crate::server::{Bulks, RealServer, Reply};
 
 const PLAIN: EncodeOptions = EncodeOptions { version: 10, compress: false };
 
@@ -40,7 +40,7 @@ fn payloads_are_those_of_a_real_server() {
         // And back, where the server checks everything.
         server.text("CONFIG SET sanitize-dump-payload yes");
         let reply = server.run(&[b"RESTORE", b"copy", b"0", &payload, b"REPLACE"]);
-        assert_eq!(reply, Reply::Status("OK".into()));
+        assert_eq!(reply, Reply::Simple("OK".into()));
     }
 }
 
@@ -88,7 +88,7 @@ fn the_form_of_redis_5() {
     assert_eq!(old.group(b"g").unwrap().entries_read, 2);
     if let Some(mut server) = RealServer::start(None, &[]) {
         let reply = server.run(&[b"RESTORE", b"k", b"0", &payload(body)]);
-        assert_eq!(reply, Reply::Status("OK".into()));
+        assert_eq!(reply, Reply::Simple("OK".into()));
     }
 }
 

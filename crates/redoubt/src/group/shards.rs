@@ -14,19 +14,13 @@ fn databases(state: &Layout, lead: &Lead) -> Vec<u16> {
         .collect()
 }
 
-/// The first columns of the table: their heading, and then each machine's.
-pub fn columns<'a>(machines: impl Iterator<Item = &'a Machine>) -> impl Iterator<Item = String> {
-    let mut rows = vec![("SHARD".to_owned(), "ZONE".to_owned())];
-    rows.extend(machines.map(|it| {
-        (
-            it.shard().map_or("-".into(), |it| it.to_string()),
-            topology::printable(
-                it.zone().or(it.place.as_ref().and_then(|it| it.host.as_deref())).unwrap_or("-"),
-            ),
-        )
-    }));
-    let width = rows.iter().map(|row| row.1.chars().count()).max().unwrap_or(0);
-    rows.into_iter().map(move |(shard, zone)| format!("{shard:5}  {zone:width$}  "))
+/// A machine's shard and zone, which are the first columns of the table.
+pub fn place(machine: &Machine) -> [String; 2] {
+    let zone = machine.zone().or(machine.place.as_ref().and_then(|it| it.host.as_deref()));
+    [
+        machine.shard().map_or("-".into(), |it| it.to_string()),
+        topology::printable(zone.unwrap_or("-")),
+    ]
 }
 
 /// One line for each shard, and one about the spread databases.
@@ -46,7 +40,7 @@ pub fn summary(state: &Layout) -> String {
             .collect();
         text += &format!(
             "Shard {shard}: {}, {}{limit}{whole}\n",
-            stdx::counted(balance::count(&lead.slots), "slot", "slots"),
+            stdx::plural(balance::count(&lead.slots), "slot"),
             show_bytes(load.used)
         );
     }

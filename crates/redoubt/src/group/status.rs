@@ -1,11 +1,13 @@
 //! `redoubt group status`
 
+use comfy_table::{CellAlignment, Table, presets};
 use group::verdict::{Severity, State};
 use group::view::View;
 use group::wire::{Card, Code, Machine, show_id};
 use serde_json::json;
 use service::operator::{Operator, explain};
 use std::process::ExitCode;
+use stdx::plural;
 use topology::printable;
 
 /// A machine's role, and what keeps it from counting.
@@ -40,15 +42,6 @@ pub fn show(operator: &Operator, as_json: bool, is_strict: bool) -> ExitCode {
     };
     let verdict = group::verdict::judge(&view);
     let word = verdict.state.as_str();
-    // The table shows which machines are no copies.
-    let findings =
-        verdict.findings.iter().filter(|it| it.code != Code::NoCopy || it.machine.is_none()).map(
-            |it| match it.severity {
-                Severity::Warning if !as_json => format!("Warning: {}", it.text),
-                _ => it.text.clone(),
-            },
-        );
-    let notes: Vec<String> = findings.collect();
     let (notices, faults): (Vec<_>, Vec<_>) =
         verdict.findings.iter().partition(|it| it.severity == Severity::Note);
     let offset = |id| view.card(id).map(|card| card.health.offset);
@@ -61,47 +54,46 @@ pub fn show(operator: &Operator, as_json: bool, is_strict: bool) -> ExitCode {
         });
         let mut status = json!({
             "name": roster.name, "id": show_id(roster.group), "state": word, "mode": mode, "master": master,
-            "copies": copies, "moving_in": roster.has_guests || roster.source().is_some(), "machines": machines.collect::<Vec<_>>(), "notes": notes,
+            "copies": copies, "moving_in": roster.has_guests || roster.source().is_some(), "machines": machines.collect::<Vec<_>>(),
             "findings": faults, "notices": notices,
         });
         shards.iter().for_each(|it| super::shards::extend_json(roster, it, &mut status));
         format!("{status:#}\n")
     } else {
-        let mut rows = vec![["ADDRESS", "ID", "ROLE", "OFFSET", "COPY"].map(String::from)];
-        rows.extend(machines.iter().map(|(it, (role, why))| {
-            let copy =
-                why.as_ref().map_or(if *role == "spare" { "-" } else { "yes" }.into(), |why| {
-                    format!("no: {why}")
-                });
+        let mut table = Table::new();
+        let place = ["SHARD", "ZONE"].into_iter().filter(|_| shards.is_some());
+        table.load_style(presets::NOTHING);
+        table.set_header(place.chain(["ADDRESS", "ID", "ROLE   ", "OFFSET", "COPY"]));
+        for (it, (role, why)) in &machines {
+            let copy = match why {
+                Some(why) => format!("no: {why}"),
+                None => if *role == "spare" { "-" } else { "yes" }.into(),
+            };
             let offset = offset(it.id).map(|offset| offset.to_string()).unwrap_or_default();
-            [
-                stdx::show_host_port(&it.host, it.port),
-                show_id(it.id),
-                role.to_string(),
-                offset,
-                copy,
-            ]
-        }));
-        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-        let (name, count) = (&roster.name, machines.len());
-        let size = match (copies, count) {
-            (1, 1) => "1 copy on 1 machine".to_owned(),
-            (_, 1) => format!("{copies} copies on 1 machine"),
-            _ => format!("{} on {count} machines", stdx::counted(copies, "copy", "copies")),
-        };
-        let mut text = format!("{name}: {word}, {mode} mode, {size}\n\n");
-        let mut places = super::shards::columns(machines.iter().map(|it| it.0));
-        for [address, id, role, offset, copy] in &rows {
-            text.extend(places.next().filter(|_| shards.is_some()));
-            text += &format!(
-                "{address:0$}  {id:16}  {role:7}  {offset:>1$}  {copy}\n",
-                width(0),
-                width(3)
-            );
+            let address = stdx::show_host_port(&it.host, it.port);
+            let place = super::shards::place(it).into_iter().filter(|_| shards.is_some());
+            table.add_row(place.chain([address, show_id(it.id), role.to_string(), offset, copy]));
         }
+        let offset_column = table.column_count() - 2;
+        for column in table.column_iter_mut() {
+            column.set_padding((0, 2));
+            if column.index == offset_column {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        let (copies, count) = (plural(copies, "copy"), plural(machines.len(), "machine"));
+        let mut text = format!("{}: {word}, {mode} mode, {copies} on {count}\n\n", roster.name);
+        text.extend(table.lines().map(|line| format!("{}\n", line.trim_end())));
         text.extend(shards.map(super::shards::summary));
-        text + if notes.is_empty() { "" } else { "\n" }
-            + &notes.iter().map(|note| format!("{note}\n")).collect::<String>()
+        // The table shows which machines are no copies.
+        let findings =
+            verdict.findings.iter().filter(|it| it.code != Code::NoCopy || it.machine.is_none());
+        for (index, it) in findings.enumerate() {
+            text += if index == 0 { "\n" } else { "" };
+            text += if it.severity == Severity::Warning { "Warning: " } else { "" };
+            text += &format!("{}\n", it.text);
+        }
+        text
     };
     let printed = crate::subcommands::print(text.as_bytes());
     let passes = if is_strict { faults.is_empty() } else { verdict.state == State::Ok };

@@ -116,14 +116,6 @@ fn combine(section: &str, name: &str, own: &str, other: &str) -> Option<String> 
     }
 }
 
-fn human(bytes: f64) -> String {
-    let power = (bytes.max(1.0).log2() as usize / 10).min(5);
-    match ["B", "K", "M", "G", "T", "P"][power] {
-        "B" => format!("{bytes}B"),
-        unit => format!("{:.2}{unit}", bytes / 1024f64.powi(power as i32)),
-    }
-}
-
 /// Corrects the fields that follow from others, or from the router.
 fn finish(title: &str, fields: &mut Fields, database: u16) {
     match title {
@@ -138,7 +130,7 @@ fn finish(title: &str, fields: &mut Fields, database: u16) {
                 if let Some(bytes) =
                     name.strip_suffix("_human").filter(|it| get(fields, it).is_some())
                 {
-                    set(fields, &name, human(number(fields, bytes)));
+                    set(fields, &name, stdx::human_bytes(number(fields, bytes) as u64));
                 }
             }
             // The node shows the policy of its database 0.

@@ -119,8 +119,7 @@ impl Merge {
             {
                 return Merged::Continue(part.into());
             }
-            // An older node does not know the check.
-            Merge::IfChecked(part) if first.is_empty() || first == SYNTAX.as_bytes() => {
+            Merge::IfChecked(part) if first.is_empty() => {
                 return Merged::Continue(part.into());
             }
             Merge::Confined(name) if is_unhelped => {

@@ -28,7 +28,7 @@ pub const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same sl
 pub const SKIPPED: &[u8] = b"-SKIPPED\r\n";
 const SYNTAX: &str = "ERR syntax error";
 /// The reply to a part that [needs its node's help](Part::needs_help) and does not get it.
-pub const UNCONFINED: &str = "ERR Only a node of Redoubt 0.2.0 or later can keep this command inside the selected database. \
+pub const UNCONFINED: &str = "ERR Only a Redoubt node can keep this command inside the selected database. \
     For functions that declare all their keys, the router has --allow-unconfined-scripts";
 
 /// Whether database 0 may be used in the way that this router keeps it.

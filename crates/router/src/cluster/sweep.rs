@@ -1,7 +1,7 @@
 //! KEYS, DBSIZE and FLUSHDB of the spread database, slot by slot.
 //!
 //! Asking every master at once would count a migrating slot twice or not at all. Each step of a sweep is routed like a key
-//! instead, so it follows the slot. Other servers and releases before 0.3.0 refuse the step, and are asked all at once.
+//! instead, so it follows the slot. Other servers refuse the step, and are asked all at once.
 
 use super::merge::{Merge, Merged, partial};
 use super::scan::{Purpose, Scan};

@@ -137,7 +137,7 @@ impl Checker {
 
     fn ask(&mut self, topology: &Topology, node: SocketAddr) -> Answer {
         self.unsupported_until.retain(|_, until| super::now() < *until);
-        let unsupported = || Answer::Unable("it is no node of Redoubt 0.2.0 or later".into());
+        let unsupported = || Answer::Unable("it is no Redoubt node".into());
         if self.unsupported_until.contains_key(&node) {
             return unsupported();
         }
@@ -181,9 +181,9 @@ impl Checker {
             None => {
                 let (mut client, _) = options.connect(&node.into())?;
                 let ids = topology.ids(node).collect::<Vec<_>>().join(",");
-                // In one piece, or the node would take this for the connection of an older router.
-                let mut hello =
-                    crate::frame::command(["HELLO", "2", "ROUTER", "ROUTER", "EXPECT", &ids]);
+                let mut hello = crate::frame::command(
+                    topology::ROUTER_HELLO.into_iter().chain(["EXPECT", &ids]),
+                );
                 hello.extend(crate::frame::command(["ROUTER", "DATABASE", "SPREAD"]));
                 client.send_raw(&hello)?;
                 let (greeting, named) = (client.receive()?, client.receive()?);

@@ -326,16 +326,13 @@ impl Upstream {
             (Some(welcome), _) => {
                 let logs_in = welcome.shares_login || self.options.log_in_to_nodes;
                 outbound.login = self.controls.login().filter(|_| logs_in);
-                welcome.pool_bytes.into_iter().for_each(|bytes| {
-                    outbound.trunk.agree_on_pools(bytes, super::memory::spare_bytes(&self.options))
-                });
+                let spare_bytes = super::memory::spare_bytes(&self.options);
+                outbound.trunk.agree_on_pools(welcome.pool_bytes, spare_bytes);
                 let has_default_heartbeat = self.options.heartbeat_timeout.is_none();
-                let id = welcome
-                    .knows_routers
-                    .then_some(RouterId { id: self.router_id, has_default_heartbeat });
+                let id = Some(RouterId { id: self.router_id, has_default_heartbeat });
                 outbound.trunk.start(now, stream, id, outbound.login.as_ref().map(words));
-                outbound.is_introduced = id.is_some();
-                if outbound.is_introduced && outbound.owes_report {
+                outbound.is_introduced = true;
+                if outbound.owes_report {
                     outbound.trunk.report_return();
                 }
                 return Ok(());

@@ -66,7 +66,7 @@ pub struct Identity {
 impl Identity {
     /// False if the link has another ID than its client, because it was opened beside the first one.
     pub fn note_offer(&mut self, cx: &Context, offer: &Offer, has_claimed: bool) -> bool {
-        let keeps_id = offer.keeps_state && offer.is_sync && cx.settings.shape != Shape::Cluster;
+        let keeps_id = offer.is_sync && cx.settings.shape != Shape::Cluster;
         !keeps_id
             || *self.connection.get_or_insert_with(|| offer.connection.clone()) == offer.connection
             || has_claimed

@@ -79,8 +79,6 @@ pub struct Offer {
     pub connection: Vec<u8>,
     /// Changes when acknowledged writes may have been lost. Empty if unknown.
     pub lineage: Vec<u8>,
-    /// In sync mode it logs scripts and keyspace events, and restores watches and client IDs. Releases before 0.4.0 do not.
-    pub keeps_state: bool,
     /// Its script cache has followed the group's since a SCRIPT FLUSH.
     pub has_flushed_scripts: bool,
     /// From a node that can send the messages since a time: its clock, and the router's when that reading arrived.
@@ -106,7 +104,6 @@ impl Offer {
         let is_sync = frame::string(mode) == Some(b"sync");
         let flushed = frame::elements(reply).nth(5).and_then(frame::integer);
         let mut offer = Offer {
-            keeps_state: flushed.is_some(),
             clock: frame::elements(reply)
                 .nth(6)
                 .and_then(frame::integer)

@@ -3,7 +3,7 @@
 //! Libraries load scripts again when they reconnect, and the router hides that moment. So it remembers the sources that pass through
 //! it, and each session the hashes that its client has loaded, run or asked about. One connection of a pool often loads what another runs.
 //!
-//! A sync group replicates its scripts itself. This store covers the rest: other servers, older masters, a group that has restarted
+//! A sync group replicates its scripts itself. This store covers the rest: other servers, a group that has restarted
 //! as a whole, and the other shards of a cluster. A source enters it, and SCRIPT FLUSH empties it, only once a node has accepted that.
 
 use super::link::{Expected, Health, Link};
@@ -135,17 +135,12 @@ impl Common {
     pub fn unseen_scripts(&self) -> Vec<String> {
         let Store { entries, unseen, .. } = &mut *lock(&self.scripts);
         unseen.retain(|hash| !entries.contains_key(hash));
-        unseen.iter().map(|hash| hash.map(|byte| format!("{byte:02x}")).concat()).collect()
+        unseen.iter().map(hex::encode).collect()
     }
 }
 
 fn parse_hash(text: &[u8]) -> Option<Hash> {
-    let digit = |at: usize| char::from(text[at]).to_digit(16);
-    let mut hash = Some([0; 20]).filter(|_| text.len() == 40)?;
-    for (at, byte) in hash.iter_mut().enumerate() {
-        *byte = (digit(2 * at)? << 4 | digit(2 * at + 1)?) as u8;
-    }
-    Some(hash)
+    hex::FromHex::from_hex(text).ok()
 }
 
 /// Takes a shard's reply to SCRIPT SHOW.
@@ -290,8 +285,7 @@ impl Scripts {
         }
         let Some(source) = source_in(command, args) else { return };
         let offer = links.first().and_then(|link| link.offer.as_ref());
-        let is_logged =
-            !cx.settings.shape.is_cluster() && offer.is_some_and(|it| it.keeps_state && it.is_sync);
+        let is_logged = !cx.settings.shape.is_cluster() && offer.is_some_and(|it| it.is_sync);
         let mut sources = lock(&cx.common.scripts);
         let hash = sources.learn(cx.now, source, !is_eval);
         sources.entries.entry(hash).and_modify(|entry| entry.is_logged = is_logged);

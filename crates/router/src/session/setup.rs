@@ -220,7 +220,7 @@ impl Session {
         let expected = ["EXPECT", &ids].into_iter().filter(|_| !ids.is_empty());
         link.send_setup(
             Setup::Announce,
-            &frame::command(["HELLO", "2", "ROUTER", "ROUTER"].into_iter().chain(expected)),
+            &frame::command(topology::ROUTER_HELLO.into_iter().chain(expected)),
         );
         if cx.settings.shape.is_cluster() {
             link.name_database(cx, Setup::Database, link.database, self.state.database);

@@ -77,7 +77,7 @@ fn is_login(command: &[u8]) -> bool {
 
 /// Whether the router asks for a login in the master's place.
 pub fn needs_login(cx: &Context) -> bool {
-    cx.topology.guard.as_ref().is_some_and(|guard| guard.needs_login)
+    cx.topology.guard.as_ref().is_some_and(|guard| guard.own.is_some())
 }
 
 /// The error that a server with the group's password would give, and the source may not.
@@ -92,11 +92,12 @@ pub fn refusal(cx: &Context, kind: Kind, command: &[u8], is_stranger: bool) -> O
 
 /// The request as the source gets it; `None` if it needs no change.
 pub fn translate(cx: &Context, link: &Link, kind: Kind, command: &[u8]) -> Option<Vec<u8>> {
-    let guard = cx.topology.guard.as_ref()?;
+    cx.topology.guard.as_ref()?;
     match kind {
         // In a transaction, a login has the kind of any other command.
         _ if is_login(command) => translate_login(cx, command, is_open(cx, link)),
-        Kind::Global if guard.hides_scripts => {
+        // SCRIPT EXISTS denies the scripts that only the source has, so that clients load them again.
+        Kind::Global => {
             let (mut words, scripts) = (words(command), lock(&cx.common.scripts));
             let [first, second, hashes @ ..] = &mut words[..] else { return None };
             let asks =

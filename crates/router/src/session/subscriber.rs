@@ -1,7 +1,7 @@
 //! One client's subscriptions, in every shape.
 //!
 //! The [`Subscriber`] owns what the client [wants](wanted), one [`Feed`] for each master, and a [position](order) in each ring of
-//! messages. A plain group has one feed. A feed from Redis, an older release or an asynchronous master has no position.
+//! messages. A plain group has one feed. A feed from Redis or an asynchronous master has no position.
 //!
 //! Invariants:
 //!
@@ -76,8 +76,6 @@ pub struct Subscriber {
     /// The link that has the client's own channels and patterns. Its node lists the client as a subscriber.
     home: Option<u32>,
     own: questions::Own,
-    /// A shard keeps no messages, so the client gets all of them from the bus until it has no subscription left.
-    uses_bus: bool,
     ended: ended::Ended,
     /// The last change that was mirrored on a feed which has ended.
     lost_mirror: u64,
@@ -237,7 +235,7 @@ impl Subscriber {
 
     /// Whether messages come from the rings of all shards.
     fn follows_shards(&self, cx: &Context) -> bool {
-        cx.settings.shape.has_shards() && cx.settings.replay != Replay::No && !self.uses_bus
+        cx.settings.shape.has_shards() && cx.settings.replay != Replay::No
     }
 
     fn live_feeds(&self) -> impl Iterator<Item = &Feed> {
@@ -280,7 +278,7 @@ impl Subscriber {
         let has_gap = match (feed.mirror, feed.has_positions()) {
             _ if !feed.has_accepted => false,
             (Mirror::Events, _) => had_names || hears_events(),
-            (_, true) => !feed.logs_events && hears_events(),
+            (_, true) => false,
             (_, false) => had_names && (!is_seamless || hears_events()),
         };
         if has_gap {

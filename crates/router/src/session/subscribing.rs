@@ -76,7 +76,7 @@ impl Link {
         let bytes = bytes - bytes % HIGH_WATER;
         if (bytes < self.unread_bytes || (may_grow && bytes > self.unread_bytes))
             && self.has_served
-            && self.offer.as_ref().is_some_and(|offer| offer.keeps_state)
+            && self.offer.is_some()
         {
             self.unread_bytes = bytes;
             self.send_setup(Setup::Ignore, &lease::command("UNREAD", &[bytes as u64]));

@@ -93,12 +93,8 @@ impl EarlierWrites {
         let Some(index) = self.committed.iter().position(|it| it.slot == slot) else {
             return Ok(());
         };
-        let Committed { shard, .. } = self.committed.remove(index);
-        // Release 0.2.0 lacks the command. There, only a later write in the same log stands for the earlier ones.
-        let is_covered = reply.starts_with(b"-ERR")
-            && link.written_slot.is_some()
-            && link.offer.as_ref().is_some_and(|offer| offer.is_sync && offer.shard == shard);
-        if frame::integer(reply) == Some(1) || is_covered {
+        self.committed.remove(index);
+        if frame::integer(reply) == Some(1) {
             link.written_slot.get_or_insert(slot);
         } else {
             self.doubt = Doubt::Unreported;

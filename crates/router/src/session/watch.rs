@@ -63,7 +63,7 @@ impl Watch {
 
     /// The bytes of a WATCH that asks for marks, if this link's node has them.
     pub fn ask_for_marks(link: &Link, request: &[u8]) -> Option<Vec<u8>> {
-        link.offer.as_ref().filter(|offer| offer.keeps_state)?;
+        link.offer.as_ref()?;
         Some(frame::command([&b"ROUTER"[..], b"MARK"].into_iter().chain(strings(request))))
     }
 

@@ -13,18 +13,15 @@ pub struct Welcome<'a> {
     pub run_id: &'a str,
     /// The login with which the router finds this node is meant for the node too.
     pub shares_login: bool,
-    /// The size of the node's [pool](super::Pool). Release 0.3.0 has none.
-    pub pool_bytes: Option<usize>,
-    /// It takes a router's ID and its reports, as releases since 0.5.0 do. Such a node has a pool.
-    pub knows_routers: bool,
+    /// The size of the node's [pool](super::Pool).
+    pub pool_bytes: usize,
 }
 
 impl<'a> Welcome<'a> {
-    /// The reply.
+    /// The reply. Without its last word, a router of 0.5.0 sends neither its ID nor its reports.
     pub fn encode(self) -> String {
-        let pool = self.pool_bytes.map(|bytes| format!(" {bytes}")).unwrap_or_default();
-        let routers = if self.knows_routers { " routers" } else { "" };
-        format!("+CHANNELS {} {}{pool}{routers}\r\n", self.run_id, u8::from(self.shares_login))
+        let Welcome { run_id, shares_login, pool_bytes } = self;
+        format!("+CHANNELS {run_id} {} {pool_bytes} routers\r\n", u8::from(shares_login))
     }
 
     /// Reads the reply. Later versions may add words.
@@ -32,8 +29,6 @@ impl<'a> Welcome<'a> {
         let text = std::str::from_utf8(line).ok()?.strip_prefix("+CHANNELS ")?;
         let mut words = text.strip_suffix("\r\n")?.split(' ');
         let (run_id, shares_login) = (words.next()?, words.next()? == "1");
-        let pool_bytes = words.next().and_then(|word| word.parse().ok());
-        let knows_routers = pool_bytes.is_some() && words.next() == Some("routers");
-        Some(Welcome { run_id, shares_login, pool_bytes, knows_routers })
+        Some(Welcome { run_id, shares_login, pool_bytes: words.next()?.parse().ok()? })
     }
 }

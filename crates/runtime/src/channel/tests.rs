@@ -26,12 +26,8 @@ impl Pair {
         let (selector, now, mut trunks) = (Selector::new(|| {}), MonoMs(0), Vec::new());
         if has_trunk {
             let (mut near, far) = UnixStream::pair().unwrap();
-            let welcome = Welcome {
-                run_id: "abc",
-                shares_login: true,
-                pool_bytes,
-                knows_routers: pool_bytes.is_some(),
-            };
+            let welcome =
+                Welcome { run_id: "abc", shares_login: true, pool_bytes: pool_bytes.unwrap_or(0) };
             trunks.push(Trunk::for_router(&selector));
             trunks.push(Trunk::accept(&selector, now, Stream::Unix(far), welcome));
             selector.flush();

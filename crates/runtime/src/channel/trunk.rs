@@ -222,7 +222,7 @@ impl Trunk {
         welcome: Welcome<'_>,
     ) -> Trunk {
         let trunk = Trunk::new(Side::Node, selector);
-        trunk.core.input_pool.set_size(welcome.pool_bytes.unwrap_or(0));
+        trunk.core.input_pool.set_size(welcome.pool_bytes);
         trunk.begin(now, stream, welcome.encode().into_bytes());
         trunk
     }

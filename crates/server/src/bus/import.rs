@@ -185,16 +185,14 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// With shards, asks for state that the slots' clients depend on. Releases before 0.5.0 have none to give.
+    /// With shards, asks for state that the slots' clients depend on.
     fn ask_shard(&mut self, word: &str) -> Result<Option<Vec<u8>>, String> {
         if !self.node().managed().is_on() {
             return Ok(None);
         }
-        match self.ask(word, &[]) {
-            Ok(Value::Bulk(record)) => Ok(Some(record)),
-            Ok(_) => Err("unexpected reply from the source".into()),
-            Err(why) if why.starts_with("ERR syntax") => Ok(None),
-            Err(why) => Err(why),
+        match self.ask(word, &[])? {
+            Value::Bulk(record) => Ok(Some(record)),
+            _ => Err("unexpected reply from the source".into()),
         }
     }
 
@@ -214,12 +212,8 @@ impl<'a> Link<'a> {
         }
         let mut needed = 0u64;
         for slots in self.wanted.slots.iter().collect::<Vec<_>>().chunks(SIZED_SLOTS) {
-            match self.ask("SIZE", &self.particulars(&slots.iter().copied().collect())) {
-                Ok(bytes) => needed = needed.saturating_add_signed(bytes.as_i64().unwrap_or(0)),
-                // Releases before 0.3.0 cannot tell.
-                Err(why) if why == "ERR syntax error" => return Ok(()),
-                Err(why) => return Err(why),
-            }
+            let bytes = self.ask("SIZE", &self.particulars(&slots.iter().copied().collect()))?;
+            needed = needed.saturating_add_signed(bytes.as_i64().unwrap_or(0));
         }
         ImportApplier::check_memory(self.node(), needed)
     }
@@ -374,11 +368,7 @@ impl<'a> Import<'a> {
         if !node.managed().is_on() {
             return Ok(());
         }
-        let answer = match self.link.ask("RING", &[]) {
-            // Release 0.3.0 keeps no messages.
-            Err(why) if why.starts_with("ERR syntax") => return Ok(()),
-            answer => answer?,
-        };
+        let answer = self.link.ask("RING", &[])?;
         let Some(&[Value::Int(ring), Value::Int(position)]) = answer.as_array() else {
             return Err("no place in the ring of messages".into());
         };

@@ -522,7 +522,7 @@ fn announce_ready(config: &Config) {
 pub fn random_hex(digits: usize) -> String {
     let mut bytes = vec![0u8; digits.div_ceil(2)];
     sys::fill_random(&mut bytes);
-    let mut text: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+    let mut text = hex::encode(bytes);
     text.truncate(digits);
     text
 }

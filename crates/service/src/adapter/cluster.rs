@@ -184,7 +184,7 @@ impl Adapter for Cluster {
         self.ports.watch(&others, self.options.source());
         let silent_ms =
             roles.node()?.settings().config.cluster_node_timeout + crate::observe::SILENT_MS;
-        health.vitals.get_or_insert_default().silent_ports = self.ports.silent(now, silent_ms);
+        health.vitals.silent_ports = self.ports.silent(now, silent_ms);
         Some(self.reporter.observe(now, roles.node()?, formation, health))
     }
 

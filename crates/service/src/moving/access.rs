@@ -14,6 +14,9 @@ use topology::{Failure, Info, Link, Login, Member, Resolve, text};
 pub const LEADS_HERE: &str =
     "that name now leads to the group itself. Give --from the old server's own address";
 
+const OWN_CA: &str =
+    "from-check-name does not work with the group's own CA. Name it in from-ca-cert-file.";
+
 /// How the roles of a machine reach the source.
 #[derive(Clone)]
 pub struct Access {
@@ -25,13 +28,7 @@ pub struct Access {
 }
 
 impl Access {
-    /// `is_guarded`: see [`Roster::has_guarded_move`](group::wire::Roster::has_guarded_move).
-    pub fn new(
-        server: &Server,
-        options: &Options,
-        own_tls: &Arc<Tls>,
-        is_guarded: bool,
-    ) -> Result<Access, String> {
+    pub fn new(server: &Server, options: &Options, own_tls: &Arc<Tls>) -> Result<Access, String> {
         let login = match &options.from {
             Some(Source::Server(own, Some(login))) if own == server => Some(login.clone()),
             _ => options.guest_login(),
@@ -41,17 +38,23 @@ impl Access {
         let (file, has_wrong_name) = (&options.from_ca_file, Arc::<AtomicBool>::default());
         let uses_own = file.is_none() && options.has_tls();
         let tls = match options.checks_source_name {
-_ if !server.is_tls => None,
-Some(true) if uses_own => return Err("from-check-name does not work with the group's own CA. Name it in from-ca-cert-file.".into()),
-_ if uses_own => Some(Arc::clone(own_tls)),
-choice => {
-let trusts_public = file.is_none() && !topology::args::has_named_trust();
-let client = tls::ClientOptions { cacert: file.clone().unwrap_or_default(), system_trust: topology::args::system_trust(), with_name: true, checks_name: choice.unwrap_or(is_guarded && trusts_public), ..Default::default() };
-let (tls, flag) = (Arc::new(Tls::default()), Arc::clone(&has_wrong_name));
-tls.load_client(&client, move |_| flag.store(choice.is_none(), Relaxed))?;
-Some(tls)
-}
-};
+            _ if !server.is_tls => None,
+            Some(true) if uses_own => return Err(OWN_CA.into()),
+            _ if uses_own => Some(Arc::clone(own_tls)),
+            choice => {
+                let trusts_public = file.is_none() && !topology::args::has_named_trust();
+                let client = tls::ClientOptions {
+                    cacert: file.clone().unwrap_or_default(),
+                    system_trust: topology::args::system_trust(),
+                    with_name: true,
+                    checks_name: choice.unwrap_or(trusts_public),
+                    ..Default::default()
+                };
+                let (tls, flag) = (Arc::new(Tls::default()), Arc::clone(&has_wrong_name));
+                tls.load_client(&client, move |_| flag.store(choice.is_none(), Relaxed))?;
+                Some(tls)
+            }
+        };
         Ok(Access { server: server.clone(), login, tls, has_wrong_name })
     }
 

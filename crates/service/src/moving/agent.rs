@@ -83,14 +83,6 @@ impl Agent {
     /// Takes a turn at the comparison, or without a `source` ends it. Returns the obstacle to a cutover, if there is one.
     fn compare(&mut self, source: Option<&Info>) -> Result<Option<String>, String> {
         let (node, comparison) = (self.data.role().node(), &mut self.comparison);
-        let gate = node.keyspace().type_gate();
-        if let Some(machine) =
-            gate.obstacles().get(&keyspace::Objector::Machine).filter(|_| gate.is_open())
-        {
-            return Ok(Some(format!(
-                "The source has JSON documents or Bloom filters, which {machine} does not support. Upgrade it."
-            )));
-        }
         // A link that is down is an obstacle by itself, and must not keep the machines from following.
         if source.is_some() && !node.repl().is_link_up() {
             return Ok(None);

@@ -368,11 +368,7 @@ impl Follower {
     }
 
     /// How the router treats logins while it leads to the source.
-    fn guard(&self, formation: &Formation) -> Guard {
-        let (own, is_guarded) = (
-            self.options.admin_login(),
-            formation.saved().roster.as_ref().is_some_and(|it| it.has_guarded_move),
-        );
+    fn guard(&self) -> Guard {
         let stand_in = match self.password {
             Password::Valid => None,
             Password::Needless => {
@@ -380,12 +376,7 @@ impl Follower {
             }
             Password::Unknown => self.access.login.clone(),
         };
-        Guard {
-            needs_login: is_guarded && own.is_some(),
-            own,
-            stand_in,
-            hides_scripts: self.options.hides_source_scripts,
-        }
+        Guard { own: self.options.admin_login(), stand_in }
     }
 
     fn detour(&self, formation: &Formation) -> Detour {
@@ -400,7 +391,7 @@ impl Follower {
                 stage,
                 master: self.process.clone(),
                 source: Some((host, tls)),
-                guard: Some(Arc::new(self.guard(formation))),
+                guard: Some(Arc::new(self.guard())),
             };
         }
         let others = formation.member_cards().into_iter().map(|card| (&card.me, &card.health));

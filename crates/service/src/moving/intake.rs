@@ -126,7 +126,7 @@ impl Intake {
             }
             Source::Server(server, _) => server,
         };
-        let access = Access::new(&server, &options, &self.tls, true)?;
+        let access = Access::new(&server, &options, &self.tls)?;
         let mut connection = Connection::new(options, access, formation.me().run);
         runtime::spawn("source", move || {
             loop {

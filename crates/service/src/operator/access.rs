@@ -42,8 +42,11 @@ impl Access {
 
     /// Sends a request, and returns the card from before it.
     pub fn ask(&self, at: &Address, request: &Request) -> Result<Card, Failure> {
-        let card = contact::ask(&mut self.open(at)?, request)?;
-        card.ok_or(Failure::other("it is a sentinel, but not one of `redoubt node`"))
+        match contact::ask(&mut self.open(at)?, request)? {
+            Some(card) if card.me.has_module_types => Ok(card),
+            Some(_) => Err(Failure::other(format!("it {}", group::wire::OLDER_RELEASE))),
+            None => Err(Failure::other("it is a sentinel, but not one of `redoubt node`")),
+        }
     }
 
     /// A connection to a data node.

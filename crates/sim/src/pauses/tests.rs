@@ -94,7 +94,7 @@ impl Scene {
     /// The generation, epoch and version of the first machine's record.
     fn stamp(&self) -> [u64; 3] {
         let card = card(&self.world, self.hosts[0]).unwrap();
-        card.health.vitals.as_ref().unwrap().in_sync.as_ref().unwrap().stamp
+        card.health.vitals.in_sync.as_ref().unwrap().stamp
     }
 
     /// Plays an event on the machine at this place, and returns the pause.

@@ -48,7 +48,7 @@ impl Site {
                 }
             });
         }
-        // Older nodes have no channels, so some seeds use a socket for each client.
+        // As with `--channels no`, some seeds use a socket for each client.
         let ways = ["", "", "--threads 2", "", "--threads 2", "", "--threads 2", "--channels no"];
         let router = world.add_router(ways[options.seed as usize % ways.len()]);
         links::keep_alive(&mut world, router);

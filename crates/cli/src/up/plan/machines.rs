@@ -75,7 +75,9 @@ pub fn prepare(
         password.iter().for_each(|password| conf.set("requirepass", &[password]));
         let path = conf_path(&layout, member);
         layout::create_private(&dir)
-            .and_then(|()| layout::write_private(&path, &conf.text()))
+            .and_then(|()| {
+                runtime::state_file::replace_secret_atomically(&path, conf.text().as_bytes())
+            })
             .map_err(|error| format!("{}: {error}", path.display()))?;
     }
     if let Some(shards) =

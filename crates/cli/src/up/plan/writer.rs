@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use super::{MASTER_NAME, conf_path, random_id};
 use crate::up::conf::ConfFile;
-use crate::up::layout::{self, Layout, write_private};
+use crate::up::layout::{self, Layout};
 use crate::up::options::UpOptions;
 use crate::up::state::{Kind, MemberRecord, State};
 
@@ -46,7 +46,9 @@ impl Writer<'_> {
             let path = conf_path(self.layout, member);
             layout::create_private(&dir)
                 .and_then(|()| self.follow_moved_port(member, &dir))
-                .and_then(|()| write_private(&path, &conf.text()))
+                .and_then(|()| {
+                    runtime::state_file::replace_secret_atomically(&path, conf.text().as_bytes())
+                })
                 .map_err(|error| format!("{}: {error}", path.display()))?;
         }
         Ok(())

@@ -1,7 +1,6 @@
 //! The Bloom commands: their replies, what they log, and their limits.
 
 use crate::testkit::Kit;
-use keyspace::Objector;
 use structures::bloom::Settings;
 
 #[test]
@@ -65,7 +64,7 @@ fn a_layer_must_fit_the_memory_and_the_limits() {
 }
 
 #[test]
-fn an_older_peer_stops_every_way_to_the_first_key() {
+fn a_replica_without_these_types_stops_every_way_to_the_first_key() {
     let (mut source, mut kit) = (Kit::default(), Kit::default());
     source.check(&[("BF.ADD f a", ":1"), ("JSON.SET j $ 1", "+OK")]);
     let mut last_string = |line| {
@@ -85,11 +84,11 @@ fn an_older_peer_stops_every_way_to_the_first_key() {
         &[b"JSON.MERGE", b"g", b"$", b"1"],
         &[b"JSON.MSET", b"h", b"$", b"1"],
     ];
-    kit.space.type_gate().set(Objector::Machine, Some("the machine X".into()));
+    assert!(kit.space.type_gate().admit_obstacle(7, "the replica X".into()));
     for is_import in [false, true] {
         (kit.env.from_master, kit.env.is_import) = (is_import, is_import);
         assert!(
-            all.iter().all(|words| kit.run(words).reply.contains("because the machine X does not"))
+            all.iter().all(|words| kit.run(words).reply.contains("because the replica X does not"))
         );
     }
     assert_eq!(kit.space.key_count(), 0);

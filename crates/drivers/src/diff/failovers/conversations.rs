@@ -156,7 +156,7 @@ fn changed_watch(it: &mut Draft<'_>) {
 }
 
 fn hash_of(source: &str) -> String {
-    Sha1::digest(source).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha1::digest(source))
 }
 
 fn scripts(it: &mut Draft<'_>) {

@@ -228,7 +228,7 @@ impl Subscriber {
             wanted.confirmed
                 + wanted.changes.partition_point(|it| feed.node_time(it.arrived) <= time) as u64
         });
-        let (node, answered, logs_events) = (feed.node, feed.answered, feed.logs_events);
+        let (node, answered) = (feed.node, feed.answered);
         let (shard, serial) = (feed.shard.clone(), serial.max(answered));
         let known = self.inboxes.iter().position(|it| it.is_of(&shard) && it.has_id(id));
         self.late.retain(|other| *other != node);
@@ -242,12 +242,9 @@ impl Subscriber {
             self.inboxes.push(Inbox::default());
             self.inboxes.len() - 1
         });
-        let had_events = self.inboxes[index].ring.as_ref().is_some_and(|it| it.has_events);
-        let ring = Ring { id, shard, node, serial, answered, has_events: logs_events };
+        let ring = Ring { id, shard, node, serial, answered };
         self.inboxes[index].resume(ring, missed, position);
-        if had_events && !logs_events && self.wanted.has_confirmed_events() {
-            self.report_gap(cx, Gap::Uncovered);
-        } else if known.is_some() {
+        if known.is_some() {
             cx.stats.subscriber_resumes.increment();
         }
     }

@@ -82,8 +82,6 @@ pub struct Feed {
     pub listening: Listening,
     /// The node's clock, and the router's when that reading arrived.
     clock: Option<(u64, MonoMs)>,
-    /// Its ring has keyspace notifications too.
-    pub logs_events: bool,
     pub knows_databases: bool,
     /// It has carried subscriptions of the client's own.
     pub has_own: bool,
@@ -115,7 +113,6 @@ impl Feed {
             mirror,
             listening: Listening::No,
             clock: offer.and_then(|it| it.clock),
-            logs_events: offer.is_some_and(|it| it.keeps_state),
             knows_databases: link.knows_databases,
             has_own: false,
             has_accepted: false,

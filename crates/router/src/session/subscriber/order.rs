@@ -61,8 +61,6 @@ pub struct Ring {
     pub serial: u64,
     /// The last change that a master of this ring has answered.
     pub answered: u64,
-    /// That master logs keyspace notifications too.
-    pub has_events: bool,
 }
 
 /// The undelivered messages of one ring, or those without a position. It outlives feeds.
@@ -148,7 +146,7 @@ mod tests {
 
     fn inbox(id: u64) -> Inbox {
         let node = ([0; 4], 0).into();
-        let ring = Ring { id, shard: vec![], node, serial: 0, answered: 0, has_events: true };
+        let ring = Ring { id, shard: vec![], node, serial: 0, answered: 0 };
         Inbox { ring: Some(ring), ..Inbox::default() }
     }
 

@@ -126,7 +126,6 @@ impl Subscriber {
             while inbox.pop().is_some() {}
             self.feeds.iter().any(|feed| !feed.has_ended && inbox.is_of(&feed.shard))
         });
-        self.uses_bus &= !self.feeds.is_empty();
         (self.home, self.stuck_since) = (None, None);
     }
 

@@ -6,7 +6,7 @@
 use super::feed::{Feed, Listening, Mirror, Purpose};
 use super::order::{Inbox, Ring};
 use super::wanted::{Change, Verb};
-use super::{Gap, Subscriber, precedence};
+use super::{Subscriber, precedence};
 use crate::command::Topic;
 use crate::session::Context;
 use crate::session::link::Link;
@@ -20,9 +20,6 @@ impl Subscriber {
     /// Starts a feed on a link whose node has answered `ROUTER HELLO`.
     pub fn start_feed(&mut self, cx: &Context, link: &Link) {
         let offer = link.offer.as_deref();
-        if self.follows_shards(cx) && offer.is_none_or(|it| it.clock.is_none()) {
-            self.fall_back_to_bus(cx);
-        }
         let mirror = match cx.settings.shape.is_cluster() {
             false => Mirror::Nothing,
             true if self.follows_shards(cx) => Mirror::Ring,
@@ -54,15 +51,6 @@ impl Subscriber {
             self.feeds.push(feed);
         }
         self.flush();
-    }
-
-    fn fall_back_to_bus(&mut self, cx: &Context) {
-        self.stop_where(cx, |_| true);
-        self.inboxes.retain(|inbox| inbox.ring.is_none());
-        (self.uses_bus, self.ended) = (true, Default::default());
-        if !self.is_empty() {
-            self.report_gap(cx, Gap::Uncovered);
-        }
     }
 
     /// Whether an unconfirmed change is owed the messages since its arrival. Times are estimates, so that takes a failure.

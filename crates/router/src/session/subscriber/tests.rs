@@ -177,16 +177,10 @@ fn a_subscription_whose_confirmation_was_lost_counts_from_its_arrival() {
     rig.wait(300);
     rig.lose(1);
     assert_eq!(rig.sent(1)[3], "ROUTER LISTEN 7 3 9999 subscribe result");
-
-    rig.adapt = |link| link.offer.as_mut().unwrap().clock = None;
-    rig.lose(1);
-    let to_older_master =
-        ["ROUTER SUBSCRIBER", "subscribe news", "ROUTER LISTEN 7 3", "subscribe result"];
-    assert_eq!(rig.sent(1), to_older_master);
 }
 
 #[test]
-fn a_gap_is_counted_in_every_shape_and_disconnects_as_released() {
+fn a_gap_is_counted_in_every_shape() {
     for (shape, closes_on_gap, is_halted) in
         [(Shape::Group, false, true), (shards(), false, false), (shards(), true, true)]
     {

@@ -163,8 +163,7 @@ impl EventLoop {
         }
         stream.deregister(self.poll.registry());
         let shares_login = node.access().is_machine() || node.cluster().is_on();
-        let (run_id, pool_bytes) = (node.run_id(), Some(pool_bytes(node)));
-        let welcome = Welcome { run_id, shares_login, pool_bytes, knows_routers: true };
+        let welcome = Welcome { run_id: node.run_id(), shares_login, pool_bytes: pool_bytes(node) };
         self.add_trunk(Inbound {
             trunk: Trunk::accept(&self.trunks.selector, self.worker.now.mono(), stream, welcome),
             router,

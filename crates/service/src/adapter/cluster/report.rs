@@ -67,7 +67,7 @@ impl Reporter {
         if !has_slots && !standing.is_replica {
             health.trouble = Default::default();
         }
-        let vitals = health.vitals.get_or_insert_default();
+        let vitals = &mut health.vitals;
         // Generations repeat between shards.
         vitals.loss = vitals
             .loss

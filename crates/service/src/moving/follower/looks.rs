@@ -182,11 +182,9 @@ impl Follower {
     fn describe_differences(&mut self, formation: &Formation, router: &Router) {
         let Some((memory, report)) = self.memory().zip(self.report.as_ref().ok()) else { return };
         let admin = &self.options.admin_user;
-        let password = (self.password == Password::Needless).then(|| match self.guard(formation).needs_login {
-true => format!("The source needs no password, but the machines' client port does. Clients must log in there as '{admin}'."),
-false => format!("The source needs no password, and so the client port lets local clients in without one until the cutover, because \
-                 an older release began this move. Afterwards they must log in as '{admin}', which works already."),
-});
+        let password = (self.password == Password::Needless).then(|| {
+            format!("The source needs no password, but the machines' client port does. Clients must log in there as '{admin}'.")
+        });
         let replicas = differences::other_replicas(
             &report.info,
             formation.machines().iter().map(|it| it.data_address()),

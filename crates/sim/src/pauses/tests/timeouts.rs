@@ -15,10 +15,10 @@ impl Scene {
 }
 
 #[test]
-fn a_timeout_that_was_set_keeps_its_meaning() {
+fn an_option_that_was_set_keeps_its_meaning() {
     for shape in [Group, Shard] {
         for (option, victim) in
-            [("--sync-ack-timeout 1000", 1), ("--down-after-milliseconds 1000", 0)]
+            [("--skip-slow-replicas no", 1), ("--down-after-milliseconds 1000", 0)]
         {
             let ms = Scene::with_options(1, shape, option).pause_after(CutOff, victim);
             assert!((900..1500).contains(&ms), "{shape:?} {option}: {ms} ms");
@@ -27,8 +27,8 @@ fn a_timeout_that_was_set_keeps_its_meaning() {
 }
 
 #[test]
-fn slow_replicas_can_be_skipped_although_a_timeout_is_set() {
-    let options = "--sync-ack-timeout 1000 --skip-slow-replicas yes";
+fn slow_replicas_are_skipped_although_a_timeout_is_set() {
+    let options = "--sync-ack-timeout 1000";
     assert!(Scene::with_options(1, Group, options).pause_after(CutOff, 1) <= 250);
 }
 
