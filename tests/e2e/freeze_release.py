@@ -611,7 +611,8 @@ def json_and_bloom(scene):
     """They are in the base and the log of an AOF and of an archive, in an RDB, and in a base of commands."""
     archive, options = own_archive(scene.world)
     server = scene.with_options("server", "--appendonly yes --aof-use-rdb-preamble no")
-    machine = master_of([machines_at(scene.world, scene.first_port + 1, *options, count=1, has_console=False)[0].start()])
+    [machine] = machines_at(scene.world, scene.first_port + 1, *options, count=1, has_console=False)
+    master_of([machine.start()])
     for node in server, machine:
         write_json_and_bloom(node, "")
     rewrite(server)

@@ -19,9 +19,9 @@ KEYS = {f"k{n}": str(n) for n in range(300)}
 LIBRARY = "#!lua name=app\nredis.register_function('one', function() return 1 end)"
 
 
-def tool(*words, code=0, binary=None):
+def tool(*words, code=0):
     done = subprocess.run(
-        [binary or redoubt_binary(), *map(str, words)],
+        [redoubt_binary(), *map(str, words)],
         env={**ENVIRONMENT, "REDISCLI_AUTH": PASSWORD},
         text=True,
         timeout=2 * SETTLE,

@@ -96,9 +96,9 @@ class Api:
 class Console(Api):
     """A `redoubt console` process with its anonymous session."""
 
-    def __init__(self, world, *arguments, binary=None, **options):
+    def __init__(self, world, *arguments, **options):
         super().__init__(free_port(), **options)
-        command = [binary or redoubt_binary(), "console", *arguments, "--port", str(self.port)]
+        command = [redoubt_binary(), "console", *arguments, "--port", str(self.port)]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         world.background(self)
         self.url = self.process.stdout.readline().removeprefix("Console: ").strip()
