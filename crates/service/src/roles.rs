@@ -240,7 +240,6 @@ pub fn start_router(
     (router.threads, router.client_socket) =
         (options.router_threads, options.client_socket.clone());
     router.client_socket_perm = Some(config.unixsocketperm).filter(|mode| *mode != 0);
-    router.heartbeat_timeout = options.down_after_ms.filter(|ms| *ms < router::HEARTBEAT_MS);
     if options.has_tls() {
         (router.port, router.tls_port, router.tls_upstream) = (0, options.port, true);
         router.tls = Some(server::io::tls::options(config));

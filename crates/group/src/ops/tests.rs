@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::view::example::Group;
-use crate::wire::{Order, Rotation, ShardId, Summary};
+use crate::wire::{Order, ShardId, Summary};
 
 fn step<O: Operation>(operation: &mut O, group: &Group) -> Step<O::Output> {
     operation.next(MonoMs(0), &group.view())
