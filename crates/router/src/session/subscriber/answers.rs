@@ -10,7 +10,7 @@ use crate::replay::{self, Refusal};
 use crate::session::Context;
 use crate::session::ending::Halt;
 
-const UNSUPPORTED: &[u8] = b"-ERR Keyspace notifications through the router need Redoubt 0.2.0 or later on every master of the cluster\r\n";
+const UNSUPPORTED: &[u8] = b"-ERR Keyspace notifications through the router need every master of the cluster to be a Redoubt node\r\n";
 /// How soon a command is sent again that a node has refused for now.
 const RETRY_MS: u64 = 20;
 
