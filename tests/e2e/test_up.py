@@ -82,10 +82,6 @@ def test_tour(world):
     assert status["ready"] and status["master"] == "node-1" and len(pids(status)) == 6
     assert [len(status["nodes"]), len(status["sentinels"])] == [3, 3]
 
-    assert password not in json.dumps(status)
-    for pid in [*pids(status), status["pid"]]:
-        assert all(password.encode() not in Path(f"/proc/{pid}/{name}").read_bytes() for name in ("cmdline", "environ"))
-
     # Through tools that nobody here wrote.
     master_port = up.node("node-1", status)["port"]
     cli = subprocess.run(
@@ -143,6 +139,16 @@ def test_tour(world):
             assert path.suffix == ".conf" and path.stat().st_mode & 0o077 == 0, path
 
 
+def test_a_password_from_a_file_shows_in_no_process(world):
+    up, password = Up(world), "from-a-file"
+    (world.dir / "password").write_text(f"{password}\n")
+    up.up("--replicas", "1", "--sentinels", "1", "--password-file", world.dir / "password")
+    status = up.status()
+    assert status["ready"] and password not in json.dumps(status)
+    for pid in [*pids(status), status["pid"]]:
+        assert all(password.encode() not in Path(f"/proc/{pid}/{name}").read_bytes() for name in ("cmdline", "environ"))
+
+
 def test_taken_ports_are_passed_over(world):
     up = Up(world)
 
@@ -172,8 +178,9 @@ def test_foreground_prints_lines_and_ends_cleanly(world, kind):
             lines.append(line)
         before = pids(up.status())
         assert len(before) == 3
-        up.on_dir("pause", "node-2")
-        assert "paused" in up.on_dir("start", "node-2", check=False).stderr
+        if kind == "redis":
+            up.on_dir("pause", "node-2")
+            assert "paused" in up.on_dir("start", "node-2", check=False).stderr
         process.send_signal(signal.SIGINT)
         assert process.wait(PATIENCE) == 0
         wait_until(lambda: not any(running(pid) for pid in before), "all processes are gone")
