@@ -535,6 +535,7 @@ impl Formation {
         let has_only_members = self.has_only_members();
         let Some(roster) = &mut self.saved.roster else { return };
         roster.is_established |= self.health.has_record || self.health.has_voted;
+        self.saved.owes_sync = roster.has_guests || (self.saved.owes_sync && !self.saved.is_sync);
         roster.has_guests &= !has_only_members;
         let entry = roster.machines.get(&self.me.id);
         if entry != Some(&self.me) || roster.is_replaced(&self.me) {

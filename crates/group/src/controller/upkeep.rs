@@ -225,6 +225,8 @@ impl Upkeep {
             || self.last_command.is_some_and(|at| local.now.since(at) < RETRY_MS)
         {
             None
+        } else if formation.saved().owes_sync && !health.is_sync {
+            Some(Command::Set("replication-mode".into(), "sync".into()))
         } else if let Some(due) =
             roster.rotation.as_ref().filter(|it| !it.is_done && it.until <= local.unix_ms)
         {

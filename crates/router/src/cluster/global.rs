@@ -124,7 +124,8 @@ pub fn is_shared_change(command: &Command, args: &Args<'_>) -> bool {
 /// Asks one master whether it has that directive, and then sends it the command.
 pub fn shared_change(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Plan {
     let probe = to_live(scope, &[b"INFO", b"replication"]).swap_remove(0);
-    let merge = Merge::IfShared(Part::new(probe.slot, args.iter()), command.spec.name);
+    let refusal = super::unsupported(&format!("This {} command", command.spec.name.to_uppercase()));
+    let merge = Merge::IfShared(Part::new(probe.slot, args.iter()), refusal);
     Plan { parts: vec![probe], merge }
 }
 

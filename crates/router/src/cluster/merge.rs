@@ -40,8 +40,8 @@ pub enum Merge {
     RandomKey,
     Scan(Scan),
     Sweep(Sweeper),
-    /// INFO says whether the node may get this part, a command of this name.
-    IfShared(Part, &'static str),
+    /// INFO says whether the node may get this part. If not, the client gets this error.
+    IfShared(Part, String),
     /// The node has checked this change of functions. An error is the client's reply.
     IfChecked(Part),
     /// FLUSHDB's permission check.
@@ -228,12 +228,7 @@ impl Merge {
             Merge::Union => out = frame::command(strings().collect::<BTreeSet<_>>()),
             Merge::Admin(merger) => out = merger.merge(&replies)?,
             Merge::Keys => out = frame::command(keys().collect::<BTreeSet<_>>()),
-            Merge::IfShared(_, name) => {
-                out = frame::error_reply(super::unsupported(&format!(
-                    "This {} command",
-                    name.to_uppercase()
-                )));
-            }
+            Merge::IfShared(_, refusal) => out = frame::error_reply(refusal),
             Merge::Size => {
                 let mut size = keys().count() as i64;
                 if database == Database::Spread {

@@ -15,6 +15,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const MOVING_IN: &str = "ERR Nothing was changed: the group is still moving in, and its other servers would keep the old users.";
 
+const USERS_NOT_SHARED: &str = "ERR Nothing was changed: a failover would undo this change of users. Set group-settings yes on every data node, or send the command to each data node.";
+
 const USERS_IN_TRANSACTION: &str = "ERR This router cannot change users inside a transaction.";
 
 pub(super) const LOCAL_ONLY: &str = "ERR The router is running in protected mode and accepts this command only from the loopback interface.";
@@ -244,7 +246,7 @@ impl Session {
                 return Err(MOVING_IN.into());
             }
             Kind::Admin if may_change_one_node(cx, command, &args) => {
-                let merge = Merge::IfShared(Part::new(None, args.iter()), command.spec.name);
+                let merge = Merge::IfShared(Part::new(None, args.iter()), USERS_NOT_SHARED.into());
                 let probe = Part::new(None, ["INFO", "replication"]);
                 self.enqueue(traits, Plan { parts: vec![probe], merge }, None);
             }
