@@ -75,6 +75,23 @@ def test_an_asynchronous_failover_is_announced(world):
     assert announced_loss(group.sentinels)
 
 
+@FULL
+def test_a_master_from_before_the_entry_sets_its_writes_aside(world):
+    group = world.group([PRODUCT] * 3, [PRODUCT] * 2, mode=None, data_lines=[AOF, "appendfsync always"])
+    old, *replicas = group.data
+    for replica in replicas:
+        replica.stop()
+    old.cmd("SET", "only here", 1)
+    old.kill9()
+    start_all(replicas)
+    new = group.wait_new_master(old)
+    group.sentinels.append(world.sentinel(PRODUCT, *sentinel_lines(new)))
+    wait_healthy(group)
+    old.start()
+    wait_healthy(group)
+    assert [b"only here" in path.read_bytes() for path in old.dir.glob("set-aside/*.rdb")] == [True]
+
+
 def test_a_cluster_protects_itself_and_redis_cli_still_moves_slots(world):
     nodes = default_cluster(world)
     ledger, (source, target) = Ledger.on_cluster(nodes), nodes[:2]

@@ -25,9 +25,7 @@ def start_group(world, shape):
     for machine in group.machines:
         machine.password = None
     group.machines[0].port = 6379
-    # A group sets this minimum itself once it has been whole for a minute, which this one never is.
-    group.start().run("set", "sync-min-copies", 2)
-    return group
+    return group.start()
 
 
 def kill_master(group, shard):

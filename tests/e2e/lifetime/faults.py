@@ -102,14 +102,10 @@ def wait_worked_around(life, machine):
 
 @action(2, when=is_current_and_redundant)
 def close_port(life, step):
-    """A shard's master may go on alone during its first minute, so the minimum is fixed meanwhile."""
     machine = life.victim(step, others(life.machines, *life.with_role("spare")))
     port, direction = step.choose("port", [6380, 6380, 26379]), step.choose("direction", ["in", "in", "out"])
-    life.operate(step, "set", "sync-min-copies", "2")
     with firewall(machine.host, [other.host for other in others(life.machines, machine)], port, direction):
         wait_worked_around(life, machine)
-    life.settle()
-    life.operate(step, "set", "sync-min-copies", "auto")
 
 
 @action(1, when=is_current_and_redundant)

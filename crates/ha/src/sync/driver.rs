@@ -493,6 +493,9 @@ impl SyncDriver {
         if is_new {
             link.hurry(now);
         }
+        if self.is_serving_master() {
+            link.note_appointed();
+        }
         if link.bind(binding) | link.stand(candidacy) | is_new {
             ha.repl.wake_driver();
         }

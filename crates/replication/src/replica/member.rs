@@ -54,7 +54,14 @@ impl ReplicaLink {
             self.leave_link();
             self.state = State::Connect { at: MonoMs(0), how: How::AfterFailure };
         }
+        let is_following = matches!(self.state, State::Connected { .. });
+        self.predates_record = binding.is_none() || (self.predates_record && !is_following);
         std::mem::replace(&mut self.binding, binding) != binding
+    }
+
+    /// This node is the record's master, so the record covers all its data.
+    pub fn note_appointed(&mut self) {
+        self.predates_record = false;
     }
 
     /// Ends the pause before the next attempt to connect, because the master has just been appointed.

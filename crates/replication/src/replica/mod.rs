@@ -212,6 +212,8 @@ pub struct ReplicaLink {
     /// Present in a sync group.
     binding: Option<Binding>,
     candidacy: Option<Candidacy>,
+    /// The data may have writes that were acknowledged without a record, and that no master under one is known to have.
+    predates_record: bool,
     /// The last acknowledgement as a member.
     member_acked: Option<(u64, u64)>,
     /// What came while an earlier part was still being dealt with.
@@ -226,6 +228,7 @@ impl ReplicaLink {
             incarnation: prng.next_u64(),
             binding: None,
             candidacy: None,
+            predates_record: false,
             extra_capa: None,
             master_settings: None,
             member_acked: None,

@@ -199,10 +199,11 @@ impl ReplicaLink {
         self.sync_failed(now);
     }
 
-    /// Whether the full sync that is under way may undo acknowledged writes. A sync record rules that out, or tells of the loss itself.
+    /// Whether the full sync that is under way may undo acknowledged writes. For the writes that it covers, a sync record rules that out
+    /// or tells of the loss itself.
     pub fn would_lose_writes(&self) -> bool {
         let (replid, offset) = match &self.state {
-            _ if self.binding.is_some() => return false,
+            _ if self.binding.is_some() && !self.predates_record => return false,
             State::Transfer(transfer) => (transfer.replid, transfer.offset),
             State::Loading { replid, offset, .. } => (*replid, *offset),
             _ => return false,

@@ -169,7 +169,7 @@ mod tests {
         // Only the record remembers that it is a guest.
         world.kill(hosts[0]);
         recovery::wait_for_start(&mut world, &options).unwrap();
-        world.run_ms(62_000);
+        world.run_ms(3000);
         let master = world.follows(hosts[0]).unwrap();
         assert_eq!(
             ["sync_copies", "sync_min_copies"].map(|name| field(&world, master, name)),

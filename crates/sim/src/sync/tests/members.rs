@@ -160,7 +160,7 @@ fn a_stopping_replica_leaves_the_in_sync_set_first() {
 #[test]
 fn setting_the_minimum_to_one_and_back_resets_it() {
     let (mut world, _) = start(Topology::Three, "");
-    world.expect(70_000, "a raise", |world| field(world, 0, "sync_min_copies") == "2");
+    world.expect(3000, "a raise", |world| field(world, 0, "sync_min_copies") == "2");
     world.kill(2);
     world.run_ms(500);
     for value in ["1", "auto"] {
