@@ -74,7 +74,11 @@ impl Cluster {
         let Some(master) = self.me().master.and_then(|master| self.nodes.get(&master)) else {
             return false;
         };
-        if !self.me().is_replica() || master.slots == 0 || self.sync.state.is_on || self.sync.state.has_open_entry {
+        if !self.me().is_replica()
+            || master.slots == 0
+            || self.sync.state.is_on
+            || self.sync.state.has_open_entry
+        {
             return false;
         }
         self.ordered() || self.may_stand(matches!(self.election, Election::Asked { .. }))
@@ -336,7 +340,9 @@ impl Cluster {
         let Some(master) = node.master.filter(|_| node.is_replica()) else {
             return Err("it is a master node, or I don't know its master".into());
         };
-        if self.sync.state.record.as_ref().is_some_and(|it| !it.is_auto) && node.understands & OURS == 0 {
+        if self.sync.state.record.as_ref().is_some_and(|it| !it.is_auto)
+            && node.understands & OURS == 0
+        {
             return Err("it does not support sync mode".into());
         }
         let forced = header.message_flags & FORCE_ACK != 0;

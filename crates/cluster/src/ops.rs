@@ -187,7 +187,10 @@ impl Cluster {
         // Tools tell every master where a slot has gone.
         let is_only_told = matches!(to, SetSlot::Node(id)
             if (id == self.me().id) == (self.owner_of(slot) == Some(self.me)));
-        if self.sync.state.is_on && to != SetSlot::Stable && !(self.sync.state.is_auto && is_only_told) {
+        if self.sync.state.is_on
+            && to != SetSlot::Stable
+            && !(self.sync.state.is_auto && is_only_told)
+        {
             return refuse(
                 "In sync mode slots move only atomically: use CLUSTER MIGRATION IMPORT or CLUSTER MIGRATESLOTS",
             );

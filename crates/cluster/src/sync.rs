@@ -207,8 +207,11 @@ impl Cluster {
             .into_iter()
             .chain(self.me().master)
             .all(|ix| state.shard == shard_of(self.node(ix)));
-        let state =
-            if is_own { state } else { ShardState { is_on: state.is_on, is_auto: state.is_auto, ..ShardState::default() } };
+        let state = if is_own {
+            state
+        } else {
+            ShardState { is_on: state.is_on, is_auto: state.is_auto, ..ShardState::default() }
+        };
         let has_moves = self.sync.withheld.1.is_some()
             || !self.sync.moves.imports.is_empty()
             || state
@@ -243,8 +246,12 @@ impl Cluster {
             self.follow_appointed();
         }
         // A migration that has not reached the record can go on asynchronously.
-        let has_only_left = state.is_auto && !state.is_on && !self.is_importing() && !self.is_exporting();
-        self.settle_migrations(&ledger, old.leads && old.tenure() != state.tenure() && !has_only_left);
+        let has_only_left =
+            state.is_auto && !state.is_on && !self.is_importing() && !self.is_exporting();
+        self.settle_migrations(
+            &ledger,
+            old.leads && old.tenure() != state.tenure() && !has_only_left,
+        );
         if state.is_serving && !old.is_serving {
             self.drop_foreign_keys();
         }

@@ -176,7 +176,9 @@ impl SyncSide {
     fn send(&self, event: Event) {
         let mut inbox = lock(&self.inbox);
         if inbox.len() >= INBOX_MAX {
-            inbox.retain(|event| !matches!(event, Event::Poll(..) | Event::Bus(..) | Event::Call(_)));
+            inbox.retain(|event| {
+                !matches!(event, Event::Poll(..) | Event::Bus(..) | Event::Call(_))
+            });
         }
         inbox.push(event);
         drop(inbox);

@@ -272,7 +272,8 @@ impl Node {
         // Before the state of the link that it is about.
         let followed = self.cluster.followed.load(Ordering::Acquire);
         let paused = (paused != 0).then_some(paused);
-        let facts = self.repl().link().cluster_facts(self.now().mono(), repl_offset, followed, paused);
+        let facts =
+            self.repl().link().cluster_facts(self.now().mono(), repl_offset, followed, paused);
         Facts { has_aof: self.settings().config.appendonly, ..facts }
     }
 

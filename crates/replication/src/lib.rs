@@ -37,8 +37,8 @@ pub use master::{
     TYPES_CAPA, Transport, Upstream,
 };
 pub use replica::{
-    Activity, Binding, Candidacy, CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus,
-    MEMBER_CAPA, Place, ReplicaInput, ReplicaLink, ReplicaOfOutcome, ReplicaOptions, ReplicaOutput,
-    SyncProgress, Whom,
+    Activity, Binding, CAME_BACK_EMPTY, Candidacy, Guard, IDENTITY_CAPA, LinkId, LinkState,
+    LinkStatus, MEMBER_CAPA, Place, ReplicaInput, ReplicaLink, ReplicaOfOutcome, ReplicaOptions,
+    ReplicaOutput, SyncProgress, Whom,
 };
 pub use replid::{ReplId, ReplIds};

@@ -194,7 +194,8 @@ fn judge_node(c: &mut Core, m: &mut Master, which: &Which) {
         }
         down |= node.poor_since.is_some() || is_elsewhere(c, m);
         // A master with an AOF may come back with writes that no replica has, so it gets the whole timeout.
-        down |= !node.facts.has_aof && proven_dead(c, node.link, m.crash_grace) && !shows_life(c, m);
+        down |=
+            !node.facts.has_aof && proven_dead(c, node.link, m.crash_grace) && !shows_life(c, m);
         // Its successor's leader has not finished, so the next leader must.
         down |= node.replaced_since.is_some_and(|since| c.io.due(since, ANNOUNCE_MS));
     }

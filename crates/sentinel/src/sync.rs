@@ -200,7 +200,13 @@ pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Valu
         return;
     }
     let outline = |report: &Report| {
-        (report.group, report.summary.is_master, report.summary.tenure, report.is_active, report.replicas)
+        (
+            report.group,
+            report.summary.is_master,
+            report.summary.tenure,
+            report.is_active,
+            report.replicas,
+        )
     };
     if outline(&report) != outline(&before) || report.callers != before.callers {
         node.info_conn = None;
@@ -242,7 +248,8 @@ pub(crate) fn observe(c: &mut Core, m: &mut Master) {
         crate::failover::become_idle_superseded(c, m);
     }
     let leader = find(m, |node| leads(c, m, node));
-    m.sync.leaderless_since = m.sync.leaderless_since.or(Some(c.now())).filter(|_| leader.is_none());
+    m.sync.leaderless_since =
+        m.sync.leaderless_since.or(Some(c.now())).filter(|_| leader.is_none());
     if leader.is_none() {
         for member in &record.members {
             if !m
@@ -484,7 +491,9 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
 fn is_bystander(c: &Core, m: &Master, node: &Node) -> bool {
     let is_left_out = match m.machines.needs_consent {
         true => !node.facts.wants_sync && m.machines.sentinel_beside(&node.addr).is_none(),
-        false => m.nodes().any(|it| it.facts.is_auto) && auto::applies(c, m) && !auto::takes_part(node),
+        false => {
+            m.nodes().any(|it| it.facts.is_auto) && auto::applies(c, m) && !auto::takes_part(node)
+        }
     };
     is_left_out && node.sync.report.is_none()
 }

@@ -33,7 +33,9 @@ pub fn findings(group: &Group) -> Vec<Finding> {
     for node in group.nodes.iter().filter(|node| node.trouble.is_none()) {
         let kind = if node.is_master() { "master" } else { "replica" };
         // A master without replicas has no failover.
-        if let Some(why) = node.info.why_asynchronous().filter(|_| node.field("connected_slaves") != "0") {
+        if let Some(why) =
+            node.info.why_asynchronous().filter(|_| node.field("connected_slaves") != "0")
+        {
             add(Grade::Risk, kind, &node.addr, &why.loss_warning());
         }
         let Some(sync) = node.info.sync() else {

@@ -336,8 +336,12 @@ impl Supervisor {
             }
             Phase::Settling(since, said) => {
                 let snapshot = self.model.snapshot();
-                let is_unprotected = since.elapsed() < START_PATIENCE && may_enter_sync_mode(&snapshot);
-                if !self.request_sync(&snapshot) && snapshot.ready && !self.awaits_roles(&snapshot) && !is_unprotected
+                let is_unprotected =
+                    since.elapsed() < START_PATIENCE && may_enter_sync_mode(&snapshot);
+                if !self.request_sync(&snapshot)
+                    && snapshot.ready
+                    && !self.awaits_roles(&snapshot)
+                    && !is_unprotected
                 {
                     self.phase = Phase::Up;
                     self.announce(&snapshot);

@@ -252,7 +252,10 @@ impl Up {
             client.expect_ok(&["CONFIG", "SET", "replication-mode", "async"])?;
         }
         retry(Duration::from_millis(100), || {
-            ensure!(up.ready_nodes()?.iter().all(|node| node["sync"].is_null()), "still in sync mode");
+            ensure!(
+                up.ready_nodes()?.iter().all(|node| node["sync"].is_null()),
+                "still in sync mode"
+            );
             Ok(())
         })?;
         Ok(up)

@@ -60,7 +60,9 @@ impl Operation for Set {
             );
         }
         if self.is_mode() && self.value == "auto" {
-            return Step::Refuse("Nothing was changed. A group of machines is in sync or async mode.".into());
+            return Step::Refuse(
+                "Nothing was changed. A group of machines is in sync or async mode.".into(),
+            );
         }
         let Some(first) = sets.first() else {
             return Step::Refuse("The group has no shard yet.".into());

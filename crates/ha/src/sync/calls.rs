@@ -2,7 +2,10 @@
 
 use super::{Event, SyncDriver};
 use crate::{Ha, lock};
-use membership::{CALL_MS, CALL_VALID_MS, Call, Facts, GIVE_UP_MS, NO_RECORD_REPLY, OFF_REPLY, OVERDUE_MS, Record, SPLIT_REPLY};
+use membership::{
+    CALL_MS, CALL_VALID_MS, Call, Facts, GIVE_UP_MS, NO_RECORD_REPLY, OFF_REPLY, OVERDUE_MS,
+    Record, SPLIT_REPLY,
+};
 use role::Endpoint;
 use std::collections::BTreeMap;
 use stdx::MonoMs;
@@ -155,8 +158,15 @@ impl Ha<'_> {
 }
 
 impl SyncDriver {
-    pub(super) fn take_outcome(&mut self, ha: &Ha<'_>, now: MonoMs, address: String, outcome: CallOutcome) {
-        let is_master = ha.role.ask(|role| role.master().is_some_and(|at| at.to_string() == address));
+    pub(super) fn take_outcome(
+        &mut self,
+        ha: &Ha<'_>,
+        now: MonoMs,
+        address: String,
+        outcome: CallOutcome,
+    ) {
+        let is_master =
+            ha.role.ask(|role| role.master().is_some_and(|at| at.to_string() == address));
         if is_master && self.agent.needs_release() {
             self.calling.master_answered(now, &outcome);
         }
@@ -241,6 +251,9 @@ impl SyncDriver {
                 && calling.since.is_some_and(|since| now.since(since) >= ORPHANED_MS),
             ..Call::default()
         };
-        callees.into_iter().map(|callee| (callee, self.agent.complete_call(call(), is_saved))).collect()
+        callees
+            .into_iter()
+            .map(|callee| (callee, self.agent.complete_call(call(), is_saved)))
+            .collect()
     }
 }

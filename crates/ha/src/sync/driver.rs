@@ -15,8 +15,8 @@ use crate::role::Cause;
 use crate::{Change, ClientOrder, Ha, SentinelLink, lock};
 use config::ReplicationMode;
 use membership::{Agent, Ballot, Exchange, Id, Proposer, Record, Service, Voters};
-use replication::{Binding, Candidacy};
 use replication::commit::InSync;
+use replication::{Binding, Candidacy};
 use role::{Appointment, Input, RoleMachine};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -287,7 +287,12 @@ impl SyncDriver {
         let is_news = self.publish(ha, now, disk);
         let is_in_use =
             self.agent.is_active() || self.exchange.as_ref().is_some_and(Exchange::is_in_use);
-        let pauses = [(is_news, 1), (self.agent.is_busy(), BUSY_MS), (is_in_use, IDLE_MS), (is_watching, WATCHING_MS)];
+        let pauses = [
+            (is_news, 1),
+            (self.agent.is_busy(), BUSY_MS),
+            (is_in_use, IDLE_MS),
+            (is_watching, WATCHING_MS),
+        ];
         pauses.into_iter().filter_map(|(applies, ms)| applies.then_some(ms)).chain(opens_in).min()
     }
 
@@ -335,7 +340,8 @@ impl SyncDriver {
     }
 
     fn apply_mode(&mut self, ha: &Ha<'_>) {
-        let (is_sync, is_entering) = (self.agent.is_bound() || self.needs_record, self.agent.is_entering());
+        let (is_sync, is_entering) =
+            (self.agent.is_bound() || self.needs_record, self.agent.is_entering());
         self.announce_mode(ha, is_sync);
         let is_on = is_sync || is_entering;
         if is_on == ha.in_sync().is_on() {
@@ -361,7 +367,11 @@ impl SyncDriver {
             ha.plane.log_routine(
                 2,
                 if is_sync { Routine::AtStart } else { Routine::Never },
-                if is_sync { "Replication is synchronous." } else { "Replication is asynchronous." },
+                if is_sync {
+                    "Replication is synchronous."
+                } else {
+                    "Replication is asynchronous."
+                },
             );
         }
     }

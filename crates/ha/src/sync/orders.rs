@@ -11,13 +11,15 @@ use std::sync::atomic::Ordering::{Acquire, SeqCst};
 const FENCED: &str = "FENCED This node is a member of a sync group. Use SENTINEL FAILOVER <name> to change the master, or \
                       CONFIG SET replica-priority 0 to take a replica out of the in-sync set.";
 
-const BLOCKED: &str = "FENCED This master is blocked, and that order cannot end the block. See sync_remedy in INFO.";
+const BLOCKED: &str =
+    "FENCED This master is blocked, and that order cannot end the block. See sync_remedy in INFO.";
 
 impl Ha<'_> {
     /// Judges a CONFIG SET of `replication-mode`. A blocked master that cannot change its record would do nothing.
     pub fn check_mode_change(&self, mode: ReplicationMode) -> Result<(), &'static str> {
         let shown = lock(&self.sync.published);
-        let is_blocked = shown.is_bound && !self.is_replica() && self.sync.access() != Access::Serve;
+        let is_blocked =
+            shown.is_bound && !self.is_replica() && self.sync.access() != Access::Serve;
         // A machine's controller repeats the setting until the record has it.
         match is_blocked && !shown.can_amend && !self.sync.is_machine.load(SeqCst) {
             true if mode != ReplicationMode::Sync => {
@@ -151,7 +153,10 @@ impl Ha<'_> {
     /// node cannot win an election.
     pub fn takeover_accepts_loss(&self) -> bool {
         let shown = lock(&self.sync.published);
-        shown.is_auto && shown.is_bound && shown.is_masterless && shown.promotion != Promotion::TakeOver
+        shown.is_auto
+            && shown.is_bound
+            && shown.is_masterless
+            && shown.promotion != Promotion::TakeOver
     }
 
     /// CLUSTER FAILOVER ACCEPT-LOSS.

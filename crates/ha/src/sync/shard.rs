@@ -113,7 +113,8 @@ impl SyncDriver {
         let view = ha.drive_cluster(|machine, _| {
             machine.shard_view(master.map(|master| master.name.as_str()))
         });
-        facts.wanted_voters = Some(exchange.wanted_voters(self.agent.record(), self.agent.is_auto()));
+        facts.wanted_voters =
+            Some(exchange.wanted_voters(self.agent.record(), self.agent.is_auto()));
         (facts.moves, facts.siblings) = (view.moves, exchange.linked_siblings());
         self.has_joined = view.has_joined && view.shard == self.file.shard;
         facts.master_has_failed = match view.master {
@@ -160,7 +161,10 @@ impl SyncDriver {
         } else if exchange.masters() < VOTERS_MIN {
             facts.auto.unsuited = Some(Trouble::new(
                 Reason::TooFewVoters,
-                &format!("Sync mode needs {VOTERS_MIN} masters as voters, and has {}.", exchange.masters()),
+                &format!(
+                    "Sync mode needs {VOTERS_MIN} masters as voters, and has {}.",
+                    exchange.masters()
+                ),
                 "Add masters, and give each some slots.",
             ));
         }

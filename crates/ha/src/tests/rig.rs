@@ -167,7 +167,8 @@ impl Rig {
             is_shutting_down: false.into(),
             orders: RefCell::default(),
         };
-        let mut driver = SyncDriver::new(&plane.ha(), None, Voters::default(), 5, None, Box::new(|| {}));
+        let mut driver =
+            SyncDriver::new(&plane.ha(), None, Voters::default(), 5, None, Box::new(|| {}));
         driver.loaded(&plane.ha(), None);
         let voters = [1, 2, 3].map(|id| Poll {
             from: format!("voter:{id}"),

@@ -139,7 +139,8 @@ impl Agent {
         let is_sealable = (self.proposer.is_sealed() || !self.has_quorum())
             && self.available_seats().len() >= self.fewest_voters()
             && record.members.iter().all(|member| {
-                self.proposer.is_released(member) || (is_present(member) && !self.cannot_save(member))
+                self.proposer.is_released(member)
+                    || (is_present(member) && !self.cannot_save(member))
             });
         let is_lost = record.members.iter().all(|member| self.is_lost(record, member));
         let (highest, election) = (self.proposer.highest(), &mut self.election);
@@ -286,7 +287,8 @@ impl Agent {
             wait += HANDOVER_MS;
         }
         // A file may have been rolled back unnoticed, so a restarted node gives the others time to bring more.
-        let is_absent = |member: &Member| self.is_absent(member) && !self.proposer.is_released(member);
+        let is_absent =
+            |member: &Member| self.is_absent(member) && !self.proposer.is_released(member);
         if !record.has_incarnation(me.member.incarnation) && record.members.iter().any(is_absent) {
             wait += self.polls.values().map(|poll| poll.down_after_ms).max().unwrap_or(0);
         }

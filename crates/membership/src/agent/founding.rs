@@ -42,7 +42,10 @@ impl Agent {
         self.polls.append(&mut self.foreign);
         if self.record().is_none() {
             // Otherwise the next poll would look like a rival's first record.
-            self.polls.values().flat_map(|poll| &poll.committed).for_each(|it| self.proposer.learn(it));
+            self.polls
+                .values()
+                .flat_map(|poll| &poll.committed)
+                .for_each(|it| self.proposer.learn(it));
         }
         let known = self.polls.values().filter_map(|poll| poll.committed.as_ref());
         let group =

@@ -236,7 +236,10 @@ impl Agent {
             ledger.advance(&self.facts.moves);
             ledger != record.ledger
         };
-        let is_blocked = matches!(self.service(), Some(Service::Stalled | Service::Unconfirmed | Service::ReadOnly));
+        let is_blocked = matches!(
+            self.service(),
+            Some(Service::Stalled | Service::Unconfirmed | Service::ReadOnly)
+        );
         // The members stop acknowledging once they are asked, which must not withdraw the request.
         self.facts.disk_error.is_some()
             && (is_blocked || has_due_step())
@@ -335,7 +338,8 @@ impl Agent {
             record.members.push(node.member.clone());
         }
         record.members.retain(|member| !self.proposer.is_released(member));
-        let is_distant = |member: &Member| self.is_auto() && self.facts.auto.is_far(member.incarnation);
+        let is_distant =
+            |member: &Member| self.is_auto() && self.facts.auto.is_far(member.incarnation);
         let is_unfit = |member: &Member| {
             // When everything stops at once, each member's file is worth keeping in the record.
             !self.facts.is_leaving

@@ -58,7 +58,11 @@ impl Agent {
             _ if is_unheard && has_stalled(DISCARD_MS) => Service::CutOff,
             _ if self.survivor().is_some() => Service::Displaced,
             _ if has_stalled(if is_short { 0 } else { REMOVAL_MS }) => {
-                if record.is_quorum(has_answered_since) { Service::Stalled } else { Service::Unconfirmed }
+                if record.is_quorum(has_answered_since) {
+                    Service::Stalled
+                } else {
+                    Service::Unconfirmed
+                }
             }
             true => Service::ReadOnly,
             false => Service::Full,
@@ -227,7 +231,9 @@ impl Agent {
             }
             return Some(Trouble::new(Reason::TooFewCopies, &detail, &remedy));
         }
-        if self.service() == Some(Service::Full) && (self.facts.wants_sync || self.facts.auto.is_set) {
+        if self.service() == Some(Service::Full)
+            && (self.facts.wants_sync || self.facts.auto.is_set)
+        {
             return self.facts.refusal.clone();
         }
         Some(if self.has_quorum() {

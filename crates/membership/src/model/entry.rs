@@ -38,12 +38,21 @@ pub enum Step {
     Propose,
     Withdraw,
     /// The voter gets the node's request, and the node gets its state.
-    Ask { node: usize, voter: usize },
+    Ask {
+        node: usize,
+        voter: usize,
+    },
     /// The same, but the answer is lost.
-    Tell { node: usize, voter: usize },
+    Tell {
+        node: usize,
+        voter: usize,
+    },
     /// The replica hears what the master knows to be committed.
     Learn,
-    HearOff { node: usize, voter: usize },
+    HearOff {
+        node: usize,
+        voter: usize,
+    },
     VoteAsynchronously(usize),
     Campaign,
     Claim,
@@ -80,7 +89,9 @@ impl State {
             // A replica that has taken over follows nobody.
             Step::Replicate if old.nodes[REPLICA].tenure().is_some() => return None,
             Step::Replicate => self.logs[REPLICA] = old.logs[MASTER],
-            Step::Pause => self.is_paused = master.has_surveyed(&first_record(old)).then_some(true)?,
+            Step::Pause => {
+                self.is_paused = master.has_surveyed(&first_record(old)).then_some(true)?
+            }
             Step::Propose => {
                 (old.is_paused && old.logs[REPLICA] == old.logs[MASTER]).then_some(())?;
                 self.node(MASTER).found_first(first_record(old)).then_some(())?;
@@ -131,7 +142,8 @@ impl Model for Entry {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let start = |id: Id| Proposer::new(Journal { node: id, ..Journal::default() }, id, Vec::new());
+        let start =
+            |id: Id| Proposer::new(Journal { node: id, ..Journal::default() }, id, Vec::new());
         let mut master = start(1);
         master.survey(100);
         vec![State {

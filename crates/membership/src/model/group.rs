@@ -576,10 +576,16 @@ impl Model for Group {
                         || state.nodes.iter().any(passes_over)
                 },
             ),
-            Property::sometimes("a master serves asynchronously", |group: &Group, state: &State| {
-                group.budget.releases + group.budget.leaves == 0
-                    || state.nodes.iter().any(|node| node.is_async_master() && !node.log.is_empty())
-            }),
+            Property::sometimes(
+                "a master serves asynchronously",
+                |group: &Group, state: &State| {
+                    group.budget.releases + group.budget.leaves == 0
+                        || state
+                            .nodes
+                            .iter()
+                            .any(|node| node.is_async_master() && !node.log.is_empty())
+                },
+            ),
             Property::sometimes(
                 "a cache serves again without files",
                 |group: &Group, state: &State| {

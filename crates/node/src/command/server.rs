@@ -259,7 +259,9 @@ impl Node {
                 && prepared.config.replication_mode == config::ReplicationMode::Auto
             {
                 let why = "a group of machines is in sync or async mode";
-                return Err(CommandError::owned(SetError::not_applied("replication-mode", why).to_string()));
+                return Err(CommandError::owned(
+                    SetError::not_applied("replication-mode", why).to_string(),
+                ));
             }
             self.ha().check_mode_change(prepared.config.replication_mode).map_err(|why| {
                 CommandError::owned(SetError::not_applied("replication-mode", why).to_string())

@@ -139,10 +139,14 @@ impl Node {
     ) -> bool {
         let is_needed = match command.spec.name {
             "replicaof" | "slaveof" => {
-                !args.is(1, "no") && !self.cluster.is_on() && !self.ha().is_own_sentinel(session.id())
+                !args.is(1, "no")
+                    && !self.cluster.is_on()
+                    && !self.ha().is_own_sentinel(session.id())
             }
             "failover" => args.iter().any(|word| word.eq_ignore_ascii_case(b"force")),
-            "cluster|setslot" => args.is(3, "importing") || args.is(3, "migrating") || self.changes_own_slots(args),
+            "cluster|setslot" => {
+                args.is(3, "importing") || args.is(3, "migrating") || self.changes_own_slots(args)
+            }
             _ => false,
         };
         is_needed && self.ha().suspend_sync()

@@ -53,7 +53,9 @@ pub(crate) fn admit(
     if session.info.is_router.load(Relaxed) && counts == Counts::Clients {
         if node.turns_routers_away() {
             return Some(Admission::Refuse(CommandError::new(NOT_MASTER)));
-        } else if matches!(node.ha.access(), Access::Hold | Access::Pause) || node.role().is_paused() {
+        } else if matches!(node.ha.access(), Access::Hold | Access::Pause)
+            || node.role().is_paused()
+        {
             return Some(Admission::Refuse(NOT_APPOINTED));
         }
     }

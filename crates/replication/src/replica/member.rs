@@ -118,15 +118,12 @@ impl ReplicaLink {
             Some(binding) => (!binding.is_fenced).then_some(binding.awaits_fsync),
             None => self.candidacy.map(|candidacy| candidacy.awaits_fsync),
         };
-        let awaits_fsync = awaits_fsync.filter(|_| matches!(self.state, State::Connected { .. }))?;
+        let awaits_fsync =
+            awaits_fsync.filter(|_| matches!(self.state, State::Connected { .. }))?;
         let applied = self.log.offset();
         Some((
             self.incarnation,
-            if awaits_fsync {
-                self.log.synced_stream_offset()?.min(applied)
-            } else {
-                applied
-            },
+            if awaits_fsync { self.log.synced_stream_offset()?.min(applied) } else { applied },
         ))
     }
 }

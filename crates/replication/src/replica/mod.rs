@@ -615,8 +615,9 @@ impl ReplicaLink {
             return Some(output);
         }
         let member = self.member_ack();
-        let has_advanced =
-            std::mem::replace(&mut self.member_acked, member) != member && member.is_some() && self.binding.is_some();
+        let has_advanced = std::mem::replace(&mut self.member_acked, member) != member
+            && member.is_some()
+            && self.binding.is_some();
         if std::mem::take(&mut self.ack_wanted) || has_advanced {
             // Masters stop reading at the first pair that they do not know.
             let (incarnation, upto) = member.unzip();

@@ -66,7 +66,10 @@ pub(super) fn screen(c: &Core, m: &Master, which: &Which, report: &mut Report) {
         report.request = None;
     }
     // The group has gone back to Redis since this node last ran.
-    if !is_on(c, m) && has_foreign_master(c, m) && report.committed.as_ref().is_some_and(|it| it.is_auto) {
+    if !is_on(c, m)
+        && has_foreign_master(c, m)
+        && report.committed.as_ref().is_some_and(|it| it.is_auto)
+    {
         (report.committed, report.request) = (None, None);
     }
 }
@@ -80,11 +83,19 @@ pub(super) fn observe(c: &mut Core, m: &mut Master) {
     }
     if record.is_on {
         let has_data = |node: &Node| {
-            let is_holder = |it: &Report| record.members.iter().any(|member| it.summary.holds(member));
-            node.facts.is_sync && identity::is_checked(c, node) && report_of(c, node).is_none_or(is_holder)
+            let is_holder =
+                |it: &Report| record.members.iter().any(|member| it.summary.holds(member));
+            node.facts.is_sync
+                && identity::is_checked(c, node)
+                && report_of(c, node).is_none_or(is_holder)
         };
         if has_foreign_master(c, m) && m.node.s_down.is_some() && !m.nodes().any(has_data) {
-            c.master_event(LogLevel::Warning, "-sync-mode", m, " #the master is another make of server");
+            c.master_event(
+                LogLevel::Warning,
+                "-sync-mode",
+                m,
+                " #the master is another make of server",
+            );
             c.voters.retain(|name| name != m.name);
             m.sync = super::Progress::default();
         }

@@ -66,9 +66,14 @@ pub(crate) fn failover(
         return Err("INPROG Failover already in progress");
     }
     // Under `auto` the plain command promotes an outdated replica, as in Redis, but never beside a master.
-    let is_masterless = m.sync.leaderless_since.is_some_and(|since| c.now().since(since) >= GIVE_UP_MS);
+    let is_masterless =
+        m.sync.leaderless_since.is_some_and(|since| c.now().since(since) >= GIVE_UP_MS);
     let has_no_choice = is_masterless && best_member(c, m).is_none() && super::auto::applies(c, m);
-    if accepts_loss || (has_no_choice && !is_coordinated) { accept_loss(c, m) } else { hand_over(c, m, !is_coordinated) }?;
+    if accepts_loss || (has_no_choice && !is_coordinated) {
+        accept_loss(c, m)
+    } else {
+        hand_over(c, m, !is_coordinated)
+    }?;
     c.log(LogLevel::Warning, format!("Executing user requested FAILOVER of '{}'", m.name));
     Ok(())
 }

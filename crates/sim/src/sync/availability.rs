@@ -49,12 +49,27 @@ impl Schedule {
         let prng = &mut Prng::new(seed ^ 0xa7a1_1ab1);
         let nodes = pick(prng, &[2, 3]);
         let rounds = (0..prng.between(1, 3)).map(|_| {
-            let fates = [Runs, Runs, pick(prng, &[Runs, Restarts]), pick(prng, &[Restarts, Ends, IsReplaced]), Ends];
-            Round { fates: (0..nodes + 3).map(|_| pick(prng, &fates)).collect(), is_crash: prng.chance(60) }
+            let fates = [
+                Runs,
+                Runs,
+                pick(prng, &[Runs, Restarts]),
+                pick(prng, &[Restarts, Ends, IsReplaced]),
+                Ends,
+            ];
+            Round {
+                fates: (0..nodes + 3).map(|_| pick(prng, &fates)).collect(),
+                is_crash: prng.chance(60),
+            }
         });
         let rounds = rounds.collect();
         let program = pick(prng, &[Program::Node, Program::NodeInContainer]);
-        Schedule { seed, nodes, program, persistence: pick(prng, &[Off, Snapshots, EverySecond, Always]), rounds }
+        Schedule {
+            seed,
+            nodes,
+            program,
+            persistence: pick(prng, &[Off, Snapshots, EverySecond, Always]),
+            rounds,
+        }
     }
 
     fn start(&self, mode: Mode) -> World {
@@ -138,7 +153,8 @@ pub fn run(seed: u64) -> World {
     for round in [&nothing].into_iter().chain(&schedule.rounds) {
         let is_member = |node: &HostId| field(&world, *node, "sync_member") == "1";
         let members = Vec::from_iter(live_nodes(&world).into_iter().filter(is_member));
-        let were_alive = Vec::from_iter(world.servers().into_iter().filter(|it| world.sim.is_alive(*it)));
+        let were_alive =
+            Vec::from_iter(world.servers().into_iter().filter(|it| world.sim.is_alive(*it)));
         round.strike(&mut reference);
         let Some((master, true)) = serves(&mut reference, masters[0], writes) else {
             world.report.count("availability: asynchronous replication blocks or loses", 1);

@@ -22,8 +22,8 @@ mod tests;
 use crate::settings::{Entrances, Logins};
 use crate::{NODE_PORT, World};
 use promise::Promise;
-pub use setup::{Mode, Options, Persistence, Topology, idle_traffic};
 pub(crate) use setup::may_have_record;
+pub use setup::{Mode, Options, Persistence, Topology, idle_traffic};
 pub use switch::Switch;
 use tasks::Tasks;
 

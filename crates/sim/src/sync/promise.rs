@@ -297,7 +297,9 @@ impl Promise {
             let (from, to) = (now_us.saturating_sub(LOOK_MS * 1000), now_us + LOOK_MS * 1000);
             match host.unbound_us.last_mut().filter(|last| last.end >= from) {
                 Some(last) => last.end = to,
-                None if now_us < machine.started_us + 100_000 => host.unbound_us.push(machine.started_us..to),
+                None if now_us < machine.started_us + 100_000 => {
+                    host.unbound_us.push(machine.started_us..to)
+                }
                 None => {}
             }
         }

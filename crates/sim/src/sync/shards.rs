@@ -1,7 +1,7 @@
 //! What only a cluster goes through: a shard is added and removed under load, and a zone is lost.
 
-use super::{Mode, Options};
 use super::recovery::{RECOVERY_MS, field, is_whole, write_everywhere};
+use super::{Mode, Options};
 use crate::chaos::{pick, settle};
 use crate::cluster::{self, ZONES};
 use crate::{HostId, Program, World};
@@ -23,12 +23,8 @@ fn shard_of(world: &World, master: HostId) -> Vec<HostId> {
 /// Adds as many hosts as a shard has, each in another zone. They do not run yet.
 pub fn add_hosts(world: &mut World, mode: Mode) -> Vec<HostId> {
     let (config, count) = (world.machines[0].config.clone(), world.nodes().len() / 3);
-    let add = |zone| {
-        world.add(
-            Program::Node,
-            &format!("{config}\n{mode}\navailability-zone {zone}"),
-        )
-    };
+    let add =
+        |zone| world.add(Program::Node, &format!("{config}\n{mode}\navailability-zone {zone}"));
     ZONES[..count].iter().map(add).collect()
 }
 

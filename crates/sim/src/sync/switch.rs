@@ -88,7 +88,10 @@ pub fn run(world: &mut World, options: &Options) -> Result<(), String> {
         return Err("a switch without faults announces a loss".into());
     }
     // Under `sync` a first record has one member, whose crash is announced through the record.
-    if announcements.iter().any(|it| options.mode == Mode::Sync || is_asynchronous_failover(&it.text)) {
+    if announcements
+        .iter()
+        .any(|it| options.mode == Mode::Sync || is_asynchronous_failover(&it.text))
+    {
         world.report.count("mode switch: loss announced", 1);
         world.history.borrow_mut().forgive(world.now_us());
     }

@@ -68,8 +68,9 @@ impl SyncDriver {
         let link = ha.repl.link.lock();
         let follows_appointed = link.link_state() == LinkState::Connected
             && link.introduction().is_some_and(|master| master.appointment.is_some());
-        self.auto.is_detached &=
-            !follows_appointed && !self.agent.is_bound() && !self.agent.has_nothing_to_stay_out_of();
+        self.auto.is_detached &= !follows_appointed
+            && !self.agent.is_bound()
+            && !self.agent.has_nothing_to_stay_out_of();
     }
 
     /// Does what follows from the agent's step.
@@ -82,8 +83,12 @@ impl SyncDriver {
             self.calling.hurry(now);
             ha.sync.wake();
         }
-        if self.agent.is_superseded() || self.calling.is_master_outside(now, self.agent.is_member()) {
-            ha.plane.log(3, "This replica's sync group has been replaced: following the configured master.");
+        if self.agent.is_superseded() || self.calling.is_master_outside(now, self.agent.is_member())
+        {
+            ha.plane.log(
+                3,
+                "This replica's sync group has been replaced: following the configured master.",
+            );
             self.leave_group(ha, now);
         }
         if ha.sync.auto.is_suspended(now) && ha.in_sync().is_on() {

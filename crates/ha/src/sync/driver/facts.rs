@@ -128,14 +128,19 @@ impl SyncDriver {
         let leads = self.agent.proposer().tenure().is_some()
             || (!ha.is_replica() && !self.agent.is_bound());
         let has_local_write = &ha.sync.auto.has_local_write;
-        if self.diverged.take_if(|incarnation| *incarnation != link.incarnation() || leads).is_some()
+        if self
+            .diverged
+            .take_if(|incarnation| *incarnation != link.incarnation() || leads)
+            .is_some()
             || leads
         {
             has_local_write.store(false, SeqCst);
         }
         let diverges = match self.agent.is_auto() {
             true => evicts_as_replica(config) || has_local_write.load(SeqCst),
-            false => (evicts_as_replica(config) || !config.replica_read_only) && self.agent.is_bound(),
+            false => {
+                (evicts_as_replica(config) || !config.replica_read_only) && self.agent.is_bound()
+            }
         };
         if diverges && ha.is_replica() && self.diverged.is_none() {
             link.reincarnate();

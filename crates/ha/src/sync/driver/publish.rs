@@ -14,7 +14,8 @@ impl SyncDriver {
         if self.exchange.is_none() {
             report.callers = lock(&ha.sync.callers).keys().cloned().collect();
             report.strays = lock(&ha.sync.calls).strays();
-            report.replicas = if self.agent.is_auto() { ha.repl.master.online_conns().len() } else { 0 };
+            report.replicas =
+                if self.agent.is_auto() { ha.repl.master.online_conns().len() } else { 0 };
         }
         let tenure = self.agent.record().zip(self.agent.proposer().tenure());
         let is_removable = |record: &Record| {

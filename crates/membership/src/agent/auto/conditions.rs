@@ -84,7 +84,9 @@ impl Agent {
         } else if let Some(replica) = replica {
             Some(Trouble::new(
                 Reason::ForeignNode,
-                &format!("The replica {replica} may be promoted, and does not run Redoubt with replication-mode auto."),
+                &format!(
+                    "The replica {replica} may be promoted, and does not run Redoubt with replication-mode auto."
+                ),
                 "Replace or reconfigure it, or forbid its promotion.",
             ))
         } else {
@@ -108,7 +110,8 @@ impl Agent {
                     && self.nodes().any(is_elsewhere)
             })
         };
-        let replica = self.promotable_replicas().find(is_critical).filter(|_| !self.in_cluster())?;
+        let replica =
+            self.promotable_replicas().find(is_critical).filter(|_| !self.in_cluster())?;
         Some(Trouble::new(
             Reason::SharedHost,
             &format!(
@@ -132,7 +135,10 @@ impl Agent {
             ),
             Some(node) => Trouble::new(
                 Reason::DistantReplica,
-                &format!("The replica {} is too far away for writes to wait for it.", node.member.name),
+                &format!(
+                    "The replica {} is too far away for writes to wait for it.",
+                    node.member.name
+                ),
                 "Add a replica within 5 ms of the master, or set replication-mode sync.",
             ),
             None => Trouble::new(
@@ -149,7 +155,9 @@ impl Agent {
         let too_few = |count: usize| {
             Trouble::new(
                 Reason::TooFewVoters,
-                &format!("Sync mode needs {VOTERS_MIN} Redoubt sentinels or cluster masters as voters, and has {count}."),
+                &format!(
+                    "Sync mode needs {VOTERS_MIN} Redoubt sentinels or cluster masters as voters, and has {count}."
+                ),
                 &format!("Run at least {VOTERS_MIN}, each with a writable `dir`."),
             )
         };

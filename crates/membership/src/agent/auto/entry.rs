@@ -126,7 +126,10 @@ impl Agent {
     fn continue_entry(&mut self, Pause { since, end }: Pause) {
         let is_unsuited = self.facts.auto.unsuited.is_some() || self.facts.disk_error.is_some();
         let is_superseded = self.proposer.attempt() != Some(self.proposer.highest());
-        if self.now.since(since) >= PAUSE_MS || !self.may_lead_entry() || is_unsuited || is_superseded
+        if self.now.since(since) >= PAUSE_MS
+            || !self.may_lead_entry()
+            || is_unsuited
+            || is_superseded
         {
             return self.abandon_entry();
         }
@@ -136,7 +139,8 @@ impl Agent {
         if self.why_not_enter().is_some() {
             return self.abandon_entry();
         }
-        let has_log = |it: &Member| self.facts.acks.get(&it.incarnation).is_some_and(|at| *at >= end);
+        let has_log =
+            |it: &Member| self.facts.acks.get(&it.incarnation).is_some_and(|at| *at >= end);
         let (members, behind): (Vec<_>, Vec<_>) =
             self.first_members().map(|node| node.member.clone()).partition(has_log);
         if !members.is_empty() && (behind.is_empty() || self.now.since(since) >= STRAGGLER_MS) {
@@ -158,7 +162,8 @@ impl Agent {
         let Some(Request::Accept(entry)) = self.proposer.request() else { return };
         let has_stored = |member: &Member| {
             self.polls.get(&member.name).is_some_and(|poll| {
-                poll.is_settled && poll.vote.accepted.as_ref().map(Record::stamp) == Some(entry.stamp())
+                poll.is_settled
+                    && poll.vote.accepted.as_ref().map(Record::stamp) == Some(entry.stamp())
             })
         };
         if entry.members[1..].iter().all(has_stored) {

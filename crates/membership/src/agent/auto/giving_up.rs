@@ -84,7 +84,10 @@ impl Agent {
             member.node == me && !self.proposer.journal().given_up.contains(&member.incarnation)
         });
         let may_be_outdated = (self.facts.auto.is_cache || record.excluded.contains(&me))
-            && record.members.iter().all(|member| self.is_absent(member) || self.is_lost(record, member));
+            && record
+                .members
+                .iter()
+                .all(|member| self.is_absent(member) || self.is_lost(record, member));
         self.election.vacant.0.is_some()
             && !self.nodes().any(|node| holds_any(node, record))
             && (was_member || are_replaced || may_be_outdated)
@@ -95,7 +98,8 @@ impl Agent {
         let is_hopeless = |poll: &crate::Poll| {
             poll.loading.is_empty()
                 && poll.committed.as_ref().is_some_and(|record| {
-                    self.facts.auto.is_detached || !poll.roster.iter().any(|it| holds_any(it, record))
+                    self.facts.auto.is_detached
+                        || !poll.roster.iter().any(|it| holds_any(it, record))
                 })
         };
         self.facts.is_master
@@ -106,18 +110,20 @@ impl Agent {
 
     fn best_survivor(&self, record: &Record) -> Option<&Summary> {
         let is_able = |node: &&Summary| (node.may_lead || node.is_master) && !node.cannot_save;
-        self.nodes().filter(is_able).filter(|node| node.known >= self.proposer.floor()).max_by_key(|node| {
-            (
-                node.tenure.is_some(),
-                holds_any(node, record),
-                self.settings_of(node),
-                node.position,
-                node.has_loaded_file,
-                node.is_master,
-                node.priority.map(Reverse),
-                node.member.incarnation,
-            )
-        })
+        self.nodes().filter(is_able).filter(|node| node.known >= self.proposer.floor()).max_by_key(
+            |node| {
+                (
+                    node.tenure.is_some(),
+                    holds_any(node, record),
+                    self.settings_of(node),
+                    node.position,
+                    node.has_loaded_file,
+                    node.is_master,
+                    node.priority.map(Reverse),
+                    node.member.incarnation,
+                )
+            },
+        )
     }
 }
 

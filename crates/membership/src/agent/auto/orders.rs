@@ -30,7 +30,11 @@ impl Agent {
     pub fn judge_promotion(&self) -> Promotion {
         let (facts, service) = (&self.facts, self.service());
         let Some(record) = self.record().filter(|record| record.is_auto) else {
-            return if service == Some(Service::Full) { Promotion::Needless } else { Promotion::Refuse };
+            return if service == Some(Service::Full) {
+                Promotion::Needless
+            } else {
+                Promotion::Refuse
+            };
         };
         let has_master = self.auto.leaderless.0.is_none();
         let has_other_copy = self.roster.values().any(|node| holds_any(node, record));
@@ -40,7 +44,9 @@ impl Agent {
             Some(_) if may_switch_off && !has_master => Promotion::SwitchOff,
             Some(_) => Promotion::Refuse,
             None if has_master && facts.is_master => Promotion::Refuse,
-            None if self.is_member() && self.has_quorum() && !facts.is_linked => Promotion::TakeOver,
+            None if self.is_member() && self.has_quorum() && !facts.is_linked => {
+                Promotion::TakeOver
+            }
             None if has_master || facts.is_linked => Promotion::Detach,
             None if may_switch_off && (self.is_member() || !has_other_copy) => Promotion::SwitchOff,
             None if self.is_masterless() => Promotion::AcceptLoss,
@@ -78,6 +84,8 @@ impl Agent {
 
     /// Whether this replica's group has been replaced by one that has a master.
     pub fn is_superseded(&self) -> bool {
-        self.may_release() && !self.facts.is_master && self.auto.displaced.at_least(self.now, GIVE_UP_MS)
+        self.may_release()
+            && !self.facts.is_master
+            && self.auto.displaced.at_least(self.now, GIVE_UP_MS)
     }
 }

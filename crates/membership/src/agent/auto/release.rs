@@ -49,7 +49,8 @@ impl Agent {
             return;
         }
         self.proposer.handle_release(call.floor, &call.released);
-        if let Some(has_data) = call.master_has_data.filter(|_| call.floor >= self.proposer.floor()) {
+        if let Some(has_data) = call.master_has_data.filter(|_| call.floor >= self.proposer.floor())
+        {
             self.auto.release.master_called = Some((now, has_data));
         }
     }
@@ -77,7 +78,8 @@ impl Agent {
             if is_due && !self.facts.is_leaving {
                 self.proposer.switch_off();
             }
-        } else if (is_due || (is_stuck && self.facts.is_stopping)) && has_master && !release.is_done {
+        } else if (is_due || (is_stuck && self.facts.is_stopping)) && has_master && !release.is_done
+        {
             release.is_done = self.proposer.release();
         }
     }

@@ -183,7 +183,9 @@ pub fn failover(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let kind = match args.len() {
         2 => FailoverKind::Agreed,
         3 if args.is(2, "force") => FailoverKind::Force,
-        3 if args.is(2, "accept-loss") || (args.is(2, "takeover") && cx.node.ha().takeover_accepts_loss()) => {
+        3 if args.is(2, "accept-loss")
+            || (args.is(2, "takeover") && cx.node.ha().takeover_accepts_loss()) =>
+        {
             cx.node.ha().accept_loss().map_err(CommandError::new)?;
             cx.reply.ok();
             return Ok(After::Done);
