@@ -240,7 +240,8 @@ fn two_groups_that_meet_stay_apart_and_take_nobody_who_lists_both() {
     net.start(6, &[1, 4], None);
     net.run(6000);
     assert_eq!(net.groups()[..6], groups);
-    assert!(net.machines[0].card().problems.iter().any(|text| text.contains("another group")));
+    let remarks = net.machines[0].card().remarks;
+    assert!(remarks.iter().any(|it| it.code == crate::wire::Code::OtherGroup));
     assert!(net.machines[6].refusal().unwrap().contains("two groups"));
     assert!((0..6).all(|index| net.active(index).len() == 3));
 }
