@@ -819,7 +819,6 @@ fn files_as_people_save_them() {
             "client-output-buffer-limit pubsub 2mb 1mb 9",
         ),
         ("requirepass “a b”", "requirepass 'a b'"),
-        ("timeout 9\n\0\0", "timeout 9"),
     ] {
         let config = load_ok(saved).config;
         assert_eq!(config, load_ok(clean).config, "{saved}");

@@ -243,6 +243,8 @@ impl Kit {
     pub fn with_workers(workers: usize, change: impl FnOnce(&mut Config)) -> Kit {
         let mut config = Config::default();
         config.enable_debug_command = config::Allowed::Yes;
+        // Client IDs then start at 1.
+        config.replication_mode = config::ReplicationMode::Async;
         change(&mut config);
         let notes = Arc::new(Mutex::new(Notes {
             now: Now { unix_us: START * 1_000_000, mono_us: 50_000_000 },

@@ -105,5 +105,5 @@ fn a_replica_without_these_types_stops_every_way_to_the_first_key() {
     kit.space.close_unused_gate(|| panic!("one key is left"));
     kit.check(&[("PEXPIREAT h 1", ":1")]);
     kit.space.close_unused_gate(|| ());
-    assert!(kit.line("BF.ADD a x").reply.contains("the machine X"));
+    assert!(kit.line("BF.ADD a x").reply.contains("the replica X"));
 }

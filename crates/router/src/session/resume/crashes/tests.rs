@@ -21,6 +21,7 @@ fn answer(words: &[&[u8]], run: u16, in_multi: &mut bool) -> String {
         }
         [b"ROUTER", b"OPEN", ..] => ":5\r\n".into(),
         [b"ROUTER", b"RESUME", ..] => "*0\r\n".into(),
+        [b"ROUTER", b"ID", ..] => ":1\r\n".into(),
         [b"ROUTER", b"OWN", ..] => "+OK\r\n".into(),
         [b"ROUTER", ..] => String::new(),
         [word @ (b"MULTI" | b"EXEC")] => {
