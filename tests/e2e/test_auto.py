@@ -63,8 +63,8 @@ def test_a_group_says_why_it_is_asynchronous_and_enters_when_it_can(world):
     assert "async_reason" not in replication(master)
 
     foreign = world.server("redis", f"replicaof {master.ip} {master.port}")
-    assert address(foreign) in wait_fields(master, replication_mode="async", async_reason="foreign-node")["async_detail"]
-    assert "-sync-mode" in master.log()
+    fields = wait_fields(master, replication_mode="async", async_reason="foreign-node")
+    assert address(foreign) in fields["async_detail"] and "-sync-mode" in master.log()
     wait_writable(master)
 
 
@@ -97,7 +97,8 @@ def test_a_cluster_protects_itself_and_redis_cli_still_moves_slots(world):
     ledger, (source, target) = Ledger.on_cluster(nodes), nodes[:2]
     source.cmd("SET", "{06S}in slot 0", "kept")
     ids = [node.cmd("CLUSTER", "MYID") for node in (source, target)]
-    cli("reshard", address(source), "--cluster-from", ids[0], "--cluster-to", ids[1], "--cluster-slots", 1, "--cluster-yes")
+    move = "--cluster-from", ids[0], "--cluster-to", ids[1], "--cluster-slots", 1
+    cli("reshard", address(source), *move, "--cluster-yes")
     wait_in_sync(nodes, 3)
     target.kill9()
     wait_in_sync(nodes, 3)
@@ -179,7 +180,7 @@ def test_an_outdated_replica_is_promoted_only_by_an_order(world, remedy):
         assert wait_healthy(group).cmd("GET", "newest") == "1"
         return
     if remedy == "SENTINEL FAILOVER":
-        wait_until(lambda: group.sentinels[0].cmd("SENTINEL", "FAILOVER", group.name), "the order is taken", RECOVERY, 1)
+        wait_until(lambda: group.sentinels[0].cmd("SENTINEL", "FAILOVER", group.name), "it is taken", RECOVERY, 1)
     else:
         replica.cmd("REPLICAOF", "NO", "ONE")
     wait_writable(replica)

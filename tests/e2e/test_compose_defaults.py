@@ -37,7 +37,7 @@ class Example:
             "RECORD": str(self.record), "MASTER_NAME": name, "PASSWORD": password, "SENTINEL_URL": ",".join(sentinels),
             "CELERY_BROKER_URL": ";".join(urls), "CELERY_RESULT_BACKEND": ";".join(f"{url}/1" for url in urls),
         }
-        commands = {"web": "python -m sentinel_site", "worker": "celery -A marks worker --concurrency 2 --loglevel INFO"}
+        commands = {"web": "python -m sentinel_site", "worker": "celery -A marks worker --concurrency 2"}
         for role, command in commands.items():
             spec = {"build": str(PROJECT), "command": command, "environment": environment}
             stack.services[role] = Service(stack, role, spec)
@@ -53,7 +53,8 @@ class Example:
         def serves(node):
             with self.client(node) as client:
                 info = client.info("replication")
-            return info["role"] == "master" and info.get("sync_copies") == len(nodes) and info["sync_state"] != "blocked"
+            seen = info["role"], info.get("sync_copies")
+            return seen == ("master", len(nodes)) and info["sync_state"] != "blocked"
         return wait_until(lambda: next(filter(serves, nodes), None), f"a master has {len(nodes)} copies", RECOVERY, 0.1)
 
     def noted(self, name):
