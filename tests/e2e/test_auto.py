@@ -108,12 +108,16 @@ def test_a_cluster_protects_itself_and_redis_cli_still_moves_slots(world):
 
 @FULL
 @ROOT
-def test_a_cut_off_master_acknowledges_nothing_and_closes_its_clients(world):
+@pytest.mark.parametrize("with_sentinel", [False, True])
+def test_a_cut_off_master_acknowledges_nothing_and_closes_its_clients(world, with_sentinel):
+    """Clients ask the first sentinel first."""
     hosts = [world.network.host() for _ in range(6)]
+    if with_sentinel:
+        hosts[3] = hosts[0]
     group = default_group(world, hosts=hosts)
     old, ledger = group.data[0], Ledger.on_group(group)
     idle = old.raw()
-    with world.network.severed(old.host, hosts[1:]):
+    with world.network.severed(old.host, others(hosts, old.host)):
         wait_in_sync(group.data[1:])
         ledger.verify()
         with pytest.raises(OSError):

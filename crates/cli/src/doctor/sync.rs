@@ -36,7 +36,13 @@ pub fn findings(group: &Group) -> Vec<Finding> {
         if let Some(why) =
             node.info.why_asynchronous().filter(|_| node.field("connected_slaves") != "0")
         {
-            add(Grade::Risk, kind, &node.addr, &why.loss_warning());
+            let has_voters = !group.sentinels.is_empty() || !node.cluster.is_empty();
+            add(
+                if has_voters { Grade::Risk } else { Grade::Advice },
+                kind,
+                &node.addr,
+                &why.loss_warning(),
+            );
         }
         let Some(sync) = node.info.sync() else {
             if is_sync && !node.is_master() {

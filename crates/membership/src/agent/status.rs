@@ -109,7 +109,8 @@ impl Agent {
     fn or_accept_loss(&self, remedy: &str, absent: &str) -> String {
         if self.is_auto() && !self.in_cluster() {
             return format!(
-                "{remedy} If that is impossible, stop {absent} for good and run REPLICAOF NO ONE on the node that should serve."
+                "{remedy} If that is impossible, make sure that no other node has taken over. Then stop {absent} for good, and \
+                 run REPLICAOF NO ONE on the node that should serve."
             );
         }
         let name = self.polls.values().next().map_or("<name>", |poll| &poll.group_name);

@@ -9,7 +9,7 @@ use crate::core::Core;
 use crate::info::Which;
 use crate::model::{Master, Node, Role};
 use crate::{identity, planned};
-use membership::{Report, Request, VOTERS_MIN};
+use membership::{Reason, Report, Request, VOTERS_MIN};
 
 /// Whether the group's record is under `auto`, or its master may propose one that is.
 pub(super) fn applies(c: &Core, m: &Master) -> bool {
@@ -124,7 +124,7 @@ pub(super) fn spares_detached(c: &mut Core, m: &Master, node: &Node) -> bool {
 /// Whether clients must not be sent to the master's address, under a record that is on.
 ///
 /// Start scripts take a missing master for a new group, so a master that is gone stays named, as in Redis. Clients are kept only from
-/// a process that would answer them without having the record.
+/// a process that would answer them without having the record, and from a master that is cut off: they should ask another sentinel.
 pub(super) fn withholds_master(c: &Core, m: &Master) -> bool {
     let node = &m.node;
     let is_bound_master = match report_of(c, node) {
@@ -133,5 +133,9 @@ pub(super) fn withholds_master(c: &Core, m: &Master) -> bool {
     };
     let link = c.link(node.link);
     let is_confirmed = m.sync.confirmed.as_ref() == Some(&node.runid) && link.proof.is_none();
-    link.cmd.is_up() && !is_confirmed && !is_bound_master
+    let is_cut_off = report_of(c, node).is_some_and(|report| {
+        let reason = report.trouble.as_ref().map(|trouble| &trouble.reason);
+        report.summary.tenure.is_some() && reason == Some(&Reason::NoVoterMajority)
+    });
+    link.cmd.is_up() && (is_cut_off || (!is_confirmed && !is_bound_master))
 }

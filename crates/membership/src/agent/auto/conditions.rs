@@ -162,7 +162,11 @@ impl Agent {
             )
         };
         if auto.replicas == 0 {
-            Some(Trouble::new(Reason::NoReplica, "This master has no replica.", "Start a replica."))
+            Some(Trouble::new(
+                Reason::NoReplica,
+                "No replica of this master is online.",
+                "Start a replica, or wait for its sync.",
+            ))
         } else if !self.in_cluster() && auto.sentinels < VOTERS_MIN {
             Some(too_few(auto.sentinels))
         } else if let Some(trouble) = self.why_unsuited().or(self.facts.obstacle.clone()) {
