@@ -251,7 +251,7 @@ pub struct Facts {
     pub followed: u64,
     /// The pause of [`Output::PauseWrites`] that is in force: `repl_offset` stands still since.
     pub paused: Option<u64>,
-    /// `appendonly yes`
+    /// It has `appendonly yes` and is not set to `replication-mode async`, so after a crash it gets time to return.
     pub has_aof: bool,
 }
 

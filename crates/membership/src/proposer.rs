@@ -409,7 +409,8 @@ impl Proposer {
 
     /// Version 0 of the attempt's ballot, with the contents that were read.
     fn successor(&self) -> Option<Record> {
-        let read = self.read().filter(|it| !self.is_open_entry(it) || waived!(SkipOpenEntry))?;
+        let is_withdrawable = |it: &Record| it.is_on && self.is_open_entry(it);
+        let read = self.read().filter(|it| !is_withdrawable(it) || waived!(SkipOpenEntry))?;
         let mut record =
             Record { ballot: self.attempt()?, version: 0, is_entry: false, ..read.clone() };
         if let Phase::Sealing { voters, .. } = &self.phase {

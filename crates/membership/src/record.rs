@@ -84,6 +84,7 @@ pub struct Record {
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_auto: bool,
     /// It switches `auto` on. Its proposer may withdraw it, so nobody builds on it without knowing that it is committed.
+    /// A record that retracts an entry has this mark too, because the entry may be in force until that record is committed.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_entry: bool,
     /// Under `auto`, the nodes that may be promoted but cannot be members, such as distant replicas.

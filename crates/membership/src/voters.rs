@@ -37,7 +37,9 @@ impl Voter {
 
     /// Whether the group may be in sync mode.
     pub fn is_on(&self) -> bool {
-        self.committed().into_iter().chain(self.newest()).any(|record| record.is_on)
+        let is_open =
+            |it: &Record| it.is_entry && self.committed().map(Record::stamp) < Some(it.stamp());
+        self.committed().into_iter().chain(self.newest()).any(|it| it.is_on || is_open(it))
     }
 
     /// Whether the committed record lists this voter.

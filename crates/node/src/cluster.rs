@@ -274,7 +274,10 @@ impl Node {
         let paused = (paused != 0).then_some(paused);
         let facts =
             self.repl().link().cluster_facts(self.now().mono(), repl_offset, followed, paused);
-        Facts { has_aof: self.settings().config.appendonly, ..facts }
+        let config = &self.settings().config;
+        let has_aof =
+            config.appendonly && config.replication_mode != config::ReplicationMode::Async;
+        Facts { has_aof, ..facts }
     }
 
     fn publish_routes(&self, machine: &Cluster) {

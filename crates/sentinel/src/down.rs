@@ -193,9 +193,10 @@ fn judge_node(c: &mut Core, m: &mut Master, which: &Which) {
             down |= c.io.due(since, m.reboot_down_after);
         }
         down |= node.poor_since.is_some() || is_elsewhere(c, m);
-        // A master with an AOF may come back with writes that no replica has, so it gets the whole timeout.
-        down |=
-            !node.facts.has_aof && proven_dead(c, node.link, m.crash_grace) && !shows_life(c, m);
+        // A master with an AOF may come back with writes that no replica has, so it gets the whole timeout, unless it is set
+        // to `replication-mode async`.
+        let is_awaited = node.facts.has_aof && (node.facts.is_auto || !node.facts.is_redoubt);
+        down |= !is_awaited && proven_dead(c, node.link, m.crash_grace) && !shows_life(c, m);
         // Its successor's leader has not finished, so the next leader must.
         down |= node.replaced_since.is_some_and(|since| c.io.due(since, ANNOUNCE_MS));
     }

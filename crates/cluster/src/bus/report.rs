@@ -26,7 +26,7 @@ pub(crate) struct Report {
     pub you_are_copy: bool,
     /// The sender joined its shard because its own had no slots left.
     pub is_guest: bool,
-    /// The sender has `appendonly yes`.
+    /// See [`Facts::has_aof`](crate::Facts::has_aof).
     pub has_aof: bool,
 }
 

@@ -72,7 +72,8 @@ impl State {
 
     fn deliver(&mut self, node: usize, voter: usize) -> Option<()> {
         let request = self.nodes[node].request()?;
-        let is_entry = matches!(&request, Request::Accept(record) if record.is_entry);
+        let is_entry =
+            matches!(&request, Request::Accept(record) if record.is_entry && record.is_on);
         if !(is_entry && self.has_voted[voter]) || waived!(EnterOnlySettled) {
             Arc::make_mut(&mut self.votes[voter]).handle(&request);
         }
@@ -108,7 +109,8 @@ impl State {
                 self.knows_off[voter] = !old.nodes[node].committed().filter(|it| !it.is_on)?.is_on;
             }
             Step::VoteAsynchronously(voter) => {
-                let is_on = old.votes[voter].accepted.as_ref().is_some_and(|it| it.is_on);
+                let is_on =
+                    old.votes[voter].accepted.as_ref().is_some_and(|it| it.is_on || it.is_entry);
                 (!is_on || old.knows_off[voter] || waived!(NoVoteAfterEntry)).then_some(())?;
                 self.has_voted[voter] = true;
             }

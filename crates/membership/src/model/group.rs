@@ -160,8 +160,9 @@ impl Node {
     }
 
     /// It was the master when the record was switched off, and has run since. What follows its end is an asynchronous failover.
+    /// A node that claims a record which is off only settles that record.
     fn is_async_master(&self) -> bool {
-        let record = self.proposer.committed().filter(|record| !record.is_on);
+        let record = self.proposer.committed().filter(|it| !it.is_on && it.version > 0);
         record.and_then(Record::master).is_some_and(|master| self.proposer.holds(master))
     }
 
@@ -186,10 +187,13 @@ impl Node {
     fn restart(&mut self, is_complete: bool) {
         let name = self.proposer.me().name.clone();
         let stands_in = is_complete || waived!(CompleteFile);
+        // A data file knows nothing of a release.
+        let own = self.proposer.me().incarnation;
+        let in_file = self.proposer.covers().filter(|id| *id != own).chain([own]);
         self.proposer = Proposer::new(
             Journal::clone(self.disk.as_ref().expect("kept while restarts are left")),
-            self.proposer.me().incarnation + ID_STEP,
-            self.proposer.covers().filter(|_| stands_in).collect(),
+            own + ID_STEP,
+            in_file.filter(|_| stands_in).collect(),
         );
         self.proposer.rename(&name);
         self.log.retain(|_| is_complete);
@@ -401,6 +405,12 @@ impl State {
         let mut records = self.current().iter().filter(|it| counts(&it.0));
         if records.any(|it| it.0.members.iter().filter_map(|it| self.holder(it)).any(lacks)) {
             return Some("a member lacks an acknowledged write");
+        }
+        let last = &self.current()[0].0;
+        let is_outranked = |node: &Node| node.proposer.floor() < last.ballot;
+        if last.is_on && self.nodes.iter().any(|node| node.is_async_master() && is_outranked(node))
+        {
+            return Some("a record outranks the master that has switched off");
         }
         let may_read = |node: &Node| node.lead.has_lease && node.loss_epoch() == self.loss_epoch;
         self.nodes.iter().any(|node| may_read(node) && lacks(node)).then_some("a stale read")

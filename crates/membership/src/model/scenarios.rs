@@ -107,7 +107,7 @@ fn a_lease_outlasts_a_failover() {
 #[test]
 fn a_release_races_a_failover() {
     let rules = [ReleaseWithoutProposals, ReleaseForGood, ReleaseToNewerRecord, SwitchOffAlone];
-    group(2, 2, Budget { releases: 1, writes: 2, ..base() }, &rules);
+    group(2, 2, Budget { releases: 1, writes: 2, strays: 2, ..base() }, &rules);
     group(3, 3, Budget { releases: 2, ..base() }, &[]);
 }
 

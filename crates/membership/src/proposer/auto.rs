@@ -13,14 +13,15 @@ use crate::{Ballot, Id, Member, Record};
 const GIVEN_UP_MAX: usize = 16;
 
 impl Proposer {
-    /// Whether this record switches `auto` on, and is not known to be committed.
+    /// Whether this record is an entry or the retraction of one, and is not known to be committed.
     pub fn is_open_entry(&self, record: &Record) -> bool {
         record.is_entry && self.committed().map(Record::stamp) < Some(record.stamp())
     }
 
     /// Takes back this incarnation's entry, unless that is known to be committed.
     pub fn withdraw_entry(&mut self) {
-        let is_own = |it: &&Record| it.is_entry && it.ballot.owner == self.me.incarnation;
+        let is_own =
+            |it: &&Record| it.is_entry && it.is_on && it.ballot.owner == self.me.incarnation;
         if let Some(entry) = self.journal.proposed.last().filter(is_own) {
             self.learn(&switched_off(entry));
         }
@@ -30,7 +31,7 @@ impl Proposer {
     pub fn retract_entry(&mut self) -> bool {
         let entry = self.read().filter(|record| self.is_open_entry(record));
         let Some((entry, ballot)) = entry.zip(self.attempt()) else { return false };
-        self.write(Record { ballot, version: 0, ..switched_off(entry) });
+        self.write(Record { ballot, version: 0, is_entry: true, ..switched_off(entry) });
         true
     }
 

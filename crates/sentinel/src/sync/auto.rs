@@ -61,7 +61,8 @@ fn has_foreign_master(c: &Core, m: &Master) -> bool {
 
 /// Removes from a report what this sentinel must not store.
 pub(super) fn screen(c: &Core, m: &Master, which: &Which, report: &mut Report) {
-    let is_entry = matches!(&report.request, Some(Request::Accept(record)) if record.is_entry);
+    let is_entry =
+        matches!(&report.request, Some(Request::Accept(record)) if record.is_entry && record.is_on);
     if is_entry && !(*which == Which::Master && is_settled(c, m)) {
         report.request = None;
     }

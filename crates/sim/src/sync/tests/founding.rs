@@ -153,7 +153,8 @@ fn a_new_replica_of_a_former_master_joins_and_other_chains_stay() {
 #[test]
 fn a_sole_member_is_found_at_a_new_address() {
     for topology in [Topology::Two, Topology::Cluster] {
-        let (mut world, shard) = start(topology, "appendonly yes\nappendfsync always");
+        let (mut world, shard) =
+            start(topology, "appendonly yes\nappendfsync always\nsync-min-copies 1");
         let master = shard[0];
         shard[1..].iter().for_each(|node| world.kill(*node));
         world.expect(5000, "one copy", |world| field(world, master, "sync_state") == "degraded");

@@ -97,7 +97,7 @@ fn a_master_whose_disk_keeps_it_from_removing_a_replica_is_replaced() {
         |world, node| world.stall_disk(node, 60_000),
     ];
     for (topology, fault) in BOTH.into_iter().flat_map(|it| faults.map(|fault| (it, fault))) {
-        let (mut world, shard) = start(topology, "");
+        let (mut world, shard) = start(topology, "sync-min-copies 1");
         world.must(shard[0], &["SET", KEY, "kept"]);
         fault(&mut world, shard[0]);
         world.kill(shard[2]);
@@ -177,7 +177,8 @@ fn setting_the_minimum_to_one_and_back_resets_it() {
 #[test]
 fn no_loss_is_suggested_or_accepted_while_a_member_loads() {
     for topology in BOTH {
-        let (mut world, shard) = start(topology, "save 3600 1\ncluster-allow-replica-migration no");
+        let (mut world, shard) =
+            start(topology, "save 3600 1\ncluster-allow-replica-migration no\nsync-min-copies 1");
         shard[1..].iter().for_each(|node| stop(&mut world, *node));
         for number in 0..20 {
             world.must(shard[0], &["SET", &format!("{KEY}{number}"), "v"]);
