@@ -17,6 +17,7 @@ from network import sh
 
 # A root of its own, so that /data and /etc/hosts are the service's.
 ENTER = """
+    for file in $MOUNTED_FILES; do mount --bind "$file" "$file"; done
     mount -t tmpfs tmpfs "$1"
     for entry in /*; do
         if [ -L "$entry" ]; then cp -P "$entry" "$1"
@@ -42,6 +43,7 @@ class Service:
         self.volume = stack.world.dir / mounts.pop("/data", f"unnamed-{name}")
         # Any other mount is a file. The command names a copy of it, which all services share.
         copies = {target: shutil.copy(stack.file.parent / source, stack.world.dir) for target, source in mounts.items()}
+        self.files = " ".join(copies.values())
         self.command = [copies.get(word, word) for word in shlex.split(spec.get("command", ""))]
 
     def enter(self, *words):
@@ -51,7 +53,7 @@ class Service:
             args=["ip", "netns", "exec", self.host.namespace, "unshare", "--mount", *script,
                   world.dir / "root", self.volume, world.dir, directory, *words],
             env={"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PYTHONDONTWRITEBYTECODE": "1",
-                 "PYTHONUNBUFFERED": "1", **self.spec.get("environment", {})},
+                 "PYTHONUNBUFFERED": "1", "MOUNTED_FILES": self.files, **self.spec.get("environment", {})},
             stdin=subprocess.DEVNULL,
         )
 

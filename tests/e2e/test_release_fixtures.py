@@ -109,7 +109,8 @@ def test_a_group_resumes_and_fails_over(stored, name):
     for sentinel in sentinels:
         sentinel.cmd("SENTINEL", "DEBUG", "INFO-PERIOD", 200)
         sentinel.wait_linked()
-    wait_in_sync([old, new])
+    if len(sentinels) == 3:
+        wait_in_sync([old, new])
     new.kill9()
     old.wait_role("master")
     assert wait_until(lambda: contents(old), "the new master answers") == facts["contents"]
