@@ -413,7 +413,7 @@ impl Model {
             link_down_seconds: replica.and_then(|facts| facts.link_down_s).filter(|s| *s >= 0),
             offset: facts.map(|facts| facts.offset),
             sync: facts.and_then(|facts| facts.sync.clone()),
-            why_asynchronous: facts.and_then(|facts| facts.why_asynchronous.clone()),
+            why_asynchronous: facts.and_then(|facts| facts.why_asynchronous.as_deref().cloned()),
             lag_bytes: account.map(|(bytes, _)| bytes),
             lag_seconds: account.map(|(_, seconds)| seconds),
             connected_replicas: facts.map(|facts| facts.replicas.len()),

@@ -54,7 +54,7 @@ pub struct NodeFacts {
     /// Its report on sync mode.
     pub sync: Option<SyncStatus>,
     /// Why it has not entered sync mode, if it is a master with replicas.
-    pub why_asynchronous: Option<topology::Problem>,
+    pub why_asynchronous: Option<Box<topology::Problem>>,
 }
 
 /// What a node of a cluster says of itself and the others.
@@ -279,7 +279,10 @@ fn node_facts(report: &Report) -> NodeFacts {
             down: flagged("fail"),
         }),
         sync: info.sync(),
-        why_asynchronous: info.why_asynchronous().filter(|_| info.get("connected_slaves") != "0"),
+        why_asynchronous: info
+            .why_asynchronous()
+            .filter(|_| info.get("connected_slaves") != "0")
+            .map(Box::new),
         status: Status::from_fields(&info.0.0).map(Box::new),
     }
 }

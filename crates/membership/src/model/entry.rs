@@ -134,8 +134,9 @@ impl State {
         let is_elected = self.has_voted.iter().filter(|voted| **voted).count() >= 2;
         let is_off = self.nodes.iter().any(|node| node.committed().is_some_and(|it| !it.is_on));
         let has_tenure = |node: usize| self.nodes[node].tenure().is_some();
-        !(is_elected && has_tenure(MASTER) && !is_off)
-            && !(has_tenure(REPLICA) && self.logs[REPLICA] < self.acknowledged)
+        let has_two_masters = is_elected && has_tenure(MASTER) && !is_off;
+        let has_lost_write = has_tenure(REPLICA) && self.logs[REPLICA] < self.acknowledged;
+        !has_two_masters && !has_lost_write
     }
 }
 
