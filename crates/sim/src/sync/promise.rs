@@ -115,7 +115,9 @@ impl Promise {
                 world.history.borrow_mut().forgive_at(world.sim.ip(*node), period);
             }
         }
-        match leaves <= 2 * world.masters().len() {
+        let orders =
+            lines.iter().filter(|line| line.text.ends_with("is sent REPLICAOF NO ONE")).count();
+        match leaves <= orders + 2 * world.masters().len() {
             true => Ok(()),
             false => Err(format!("the mode was switched off {leaves} times")),
         }

@@ -102,7 +102,14 @@ pub fn lose_zone(world: &mut World, options: &Options) -> Result<(), String> {
     lost.retain(|node| {
         world.cluster(*node, |machine| machine.options().zone == zone) == Some(true)
     });
-    for master in world.masters() {
+    let masters = world.masters();
+    let lost_masters = masters.iter().filter(|master| lost.contains(master)).count();
+    if options.mode == Mode::Auto && 2 * lost_masters >= masters.len() {
+        // Under `auto` the masters vote, so the cluster needs most of them, as with Redis.
+        world.report.count("zones kept, because half the masters were there", 1);
+        return Ok(());
+    }
+    for master in masters {
         let left = shard_of(world, master).iter().filter(|node| !lost.contains(node)).count();
         if left == 0 {
             // The operator has put an empty node back without regard to zones.
