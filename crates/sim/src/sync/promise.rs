@@ -70,6 +70,12 @@ pub struct Promise {
     audited_lines: usize,
 }
 
+fn journal_of(world: &World, host: HostId) -> Option<Journal> {
+    let (port, disk) = (world.addr(host).port(), world.sim.disk(host));
+    let text = disk.read_file(format!("redoubt-sync-{port}")).ok()?;
+    membership::decode(text).ok().map(|file: SyncFile| file.journal)
+}
+
 /// Whether a log line announces a failover without a record.
 pub fn is_asynchronous_failover(text: &str) -> bool {
     text.starts_with("+possible-loss") && text.contains("asynchronous")
@@ -155,12 +161,8 @@ impl Promise {
             };
             let hosts =
                 || record.members.iter().filter_map(|it| Some(self.births.get(&it.incarnation)?.0));
-            let has_sealed = |host: HostId| {
-                let (port, disk) = (world.addr(host).port(), world.sim.disk(host));
-                let text = disk.read_file(format!("redoubt-sync-{port}")).unwrap_or_default();
-                membership::decode(text)
-                    .is_ok_and(|file: SyncFile| file.journal.seal > record.ballot)
-            };
+            let has_sealed =
+                |host| journal_of(world, host).is_some_and(|it| it.seal > record.ballot);
             record.members.iter().any(is_working)
                 && (!hosts().any(has_sealed) || hosts().all(|host| working.contains(&host)))
                 && self.has_quorum(name, record, |host| working.contains(&host))
@@ -285,10 +287,16 @@ impl Promise {
             host.disk_failed_us = now_us;
         }
         host.lost_us = host.lost_us.max(machine.disk_replaced_us);
+        let has_just_exited = now_us <= machine.exited_us + LOOK_MS * 1000;
+        // A replica that releases its master at shutdown is no member any more.
+        let has_released =
+            |(_, id)| journal_of(world, node).is_some_and(|it| it.given_up.contains(&id));
+        if has_just_exited && host.running.is_some_and(has_released) {
+            host.lost_us = host.lost_us.max(machine.exited_us);
+        }
         if self.persistence != Persistence::Always {
             host.lost_us = host.lost_us.max(machine.crashes_us.last().copied().unwrap_or(0));
             // A shutdown does not wait for a failing disk, and the AOF is repaired once a second.
-            let has_just_exited = now_us <= machine.exited_us + LOOK_MS * 1000;
             let is_unsaved = has_just_exited && now_us < host.disk_failed_us + 1_100_000;
             if self.persistence == Persistence::Off || is_unsaved {
                 host.lost_us = host.lost_us.max(machine.exited_us);
