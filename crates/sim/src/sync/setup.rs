@@ -169,8 +169,10 @@ impl Options {
         if self.shares_settings {
             config += &format!("\ngroup-settings yes\n{}", crate::settings::CONFIGURED_USER);
         }
+        // `auto` needs a replica whose round trip is sometimes under 5 ms.
+        let slowest_us = if self.mode == Mode::Auto { 3000 } else { 6000 };
         let hardware = Hardware {
-            delay_us: pick(prng, &[(30, 200), (100, 2000), (500, 6000)]),
+            delay_us: pick(prng, &[(30, 200), (100, 2000), (500, slowest_us)]),
             retransmit_max_us: 800_000,
             ..crate::chaos::hardware(self.seed)
         };
