@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from harness import PATIENCE, PRODUCT, encode, free_port, redoubt_binary, text, wait_until
+from harness import MODE, PATIENCE, PRODUCT, encode, free_port, redoubt_binary, text, wait_until
 from test_carried import Switch
 from test_cluster import address, build, member, members, node_id, state, view, wait_whole
 from test_cluster_restarts import NO_TIMEOUT, SLOT, open_slot
@@ -229,6 +229,7 @@ def test_a_silent_master_is_replaced_in_a_mixed_cluster(world, role):
     master.kill9()
     # The other program reads its nodes.conf.
     master.kind = PRODUCT if role == "master" else "redis"
+    master.config_path.write_text(master.config_text().replace(f"replication-mode {MODE}\n", ""))
     master.start()
     master.wait_replica_of(replica)
     wait_whole(nodes)

@@ -229,7 +229,7 @@ def test_a_former_master_takes_no_writes_when_it_restarts(compose):
         former.stop(how)
     # Killed as master it can't know; then it is told at once.
     former.start()
-    wait_until(lambda: b"connected" in former.cmd("ROLE"), "it follows")
+    wait_until(lambda: b"sync_member:1" in former.cmd("INFO", "replication"), "it is a member")
     new.stop(signal.SIGKILL)
     assert compose.wait_master(but=new) is former
     new.start()

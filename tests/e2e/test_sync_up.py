@@ -44,7 +44,7 @@ def test_status_and_doctor_show_copies_and_the_remedy(world):
 def test_a_directory_changes_its_mode_and_keeps_it_on_other_ports(world):
     up = Up(world)
     up.up()
-    assert cli(up, "node-1", "incr", "n") == "1" and copies(up.status()) == []
+    assert cli(up, "node-1", "incr", "n") == "1" and copies(up.status()) == [3]
     for count, words in enumerate([["--sync"], [], ["--sync"]], 2):
         up.on_dir("down")
         up.base = free_port()
