@@ -75,6 +75,8 @@ pub struct ShardView {
     pub takes_over: bool,
     /// Slots are on their way from or to this node.
     pub is_migrating: bool,
+    /// Some slot has no known owner, as during a failover of which this node has heard only the old master's side.
+    pub has_unassigned_slots: bool,
     /// What the record should say about slots.
     pub moves: Moves,
     /// This node has slots, a master or a replica. A new node has none, and is alone in a shard of its own.
@@ -181,6 +183,7 @@ impl Cluster {
             is_migrating: self.has_open_slots()
                 || !self.moves.outgoing.is_empty()
                 || !self.moves.incoming.is_empty(),
+            has_unassigned_slots: self.nodes.values().map(|node| node.slots).sum::<u16>() < SLOTS,
             moves: Moves { guests: self.guests(), ..self.sync.moves.clone() },
             has_joined: self.me().votes()
                 || self.me().master.is_some()

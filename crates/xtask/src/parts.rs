@@ -248,7 +248,7 @@ fn simulate(tier: Tier) -> Result<(Counts, bool)> {
         }
         _ => ["--seeds 80", "--data --seeds 15", "--cluster --seeds 15", "--moves --seeds 8"],
     };
-    let seeds = if tier.is_long() { [100, 100, 30, 100] } else { [6, 6, 2, 10] };
+    let seeds = if tier.is_long() { [300, 100, 300, 100] } else { [6, 6, 2, 10] };
     let of_auto =
         ["--sync three --auto", "--sync two --auto", "--sync cluster --auto", "--availability"];
     let of_auto = of_auto.iter().zip(seeds).map(|(what, seeds)| format!("{what} --seeds {seeds}"));

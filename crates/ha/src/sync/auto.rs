@@ -52,6 +52,11 @@ impl Ha<'_> {
         }
     }
 
+    /// Whether a record that is on binds this node, even if it cannot serve at the moment.
+    pub fn has_sync_record(&self) -> bool {
+        lock(&self.sync.published).is_bound
+    }
+
     /// Asks a master under `auto` to replicate asynchronously for a while, for a command that sync mode does not allow. True while
     /// that command should wait.
     pub fn suspend_sync(&self) -> bool {

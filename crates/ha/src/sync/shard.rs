@@ -156,9 +156,11 @@ impl SyncDriver {
                 )
             })
         };
+        // A silent process breaks no condition, and the owner of unassigned slots may be one.
+        let unseen_masters = usize::from(view.has_unassigned_slots && self.agent.is_bound());
         if !foreign.is_empty() {
             facts.auto.unsuited.clone_from(&facts.obstacle);
-        } else if exchange.masters() < VOTERS_MIN {
+        } else if exchange.masters() + unseen_masters < VOTERS_MIN {
             facts.auto.unsuited = Some(Trouble::new(
                 Reason::TooFewVoters,
                 &format!(

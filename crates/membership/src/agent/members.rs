@@ -192,10 +192,13 @@ impl Agent {
         }
         next.had_three &= !self.facts.resets_minimum;
         next.min_copies = self.facts.min_copies;
+        // The master claims slots only under a record that is on, so a migration's outcome is committed before the record goes off.
+        let was_migrating = next.ledger.partners().next().is_some();
         next.ledger.advance(&self.facts.moves);
         next.is_auto = self.facts.auto.is_set || (next.is_auto && !self.facts.wants_sync);
         next.is_on = self.facts.wants_sync
             || (self.facts.auto.is_set && self.why_leave().is_none())
+            || was_migrating
             || next.ledger.partners().next().is_some();
         next.excluded = if next.is_auto { self.excluded_nodes(&next) } else { Vec::new() };
         self.choose_members(&mut next);

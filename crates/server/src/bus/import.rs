@@ -319,7 +319,7 @@ impl<'a> Import<'a> {
         let (node, begun) = (self.link.node(), Instant::now());
         let is_sync = |answer: Result<Value, String>| answer.is_ok_and(|it| it.as_i64() == Some(1));
         if node.settings().config.replication_mode == config::ReplicationMode::Sync
-            || (node.in_sync().is_serving() && is_sync(self.link.ask("MODE", &[])))
+            || (node.ha().has_sync_record() && self.link.ask("MODE", &[])?.as_i64() == Some(1))
         {
             return Ok(());
         }

@@ -23,6 +23,10 @@ pub fn field(world: &World, node: HostId, name: &str) -> String {
 pub fn log_states(world: &mut World) {
     for node in world.nodes() {
         world.note(format!("node{node} reports {}", world.replication(node)));
+        if world.sentinels().is_empty() && world.sim.is_running(node) {
+            let nodes = world.command(node, &["CLUSTER", "NODES"]);
+            world.note(format!("node{node} knows\n{}", nodes.as_str().unwrap_or_default()));
+        }
     }
 }
 

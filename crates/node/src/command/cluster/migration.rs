@@ -230,7 +230,7 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         });
     }
     if args.len() == 4 && args.is(2, "mode") {
-        cx.reply.integer(cx.node.in_sync().is_serving().into());
+        cx.reply.integer(cx.node.ha().has_sync_record().into());
         return Ok(After::Done);
     }
     if args.len() == 4 && args.is(2, "async") {
