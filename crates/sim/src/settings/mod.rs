@@ -179,7 +179,18 @@ impl Book {
         }
         for Accepted { host, login, as_master, started_us } in std::mem::take(&mut self.accepted) {
             let (name, at_us) = &self.revoked[login];
+            let is_asynchronous = world.node(host, |node| !node.in_sync().is_on()) == Some(true);
+            let was_replaced = || {
+                let announced = world.lines(None, "+possible-loss");
+                announced
+                    .iter()
+                    .any(|line| crate::sync::promise::is_asynchronous_failover(&line.text))
+            };
             let how = match () {
+                () if as_master && is_asynchronous && was_replaced() => {
+                    world.report.count("revoked logins accepted in an announced split brain", 1);
+                    continue;
+                }
                 () if as_master => "as a master",
                 () if Some(started_us) > *at_us => "after a restart",
                 () if self.refused.contains(&(host, login)) => "again",

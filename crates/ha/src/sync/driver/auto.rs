@@ -20,6 +20,8 @@ pub(in crate::sync) struct Auto {
     boot_id: Option<String>,
     /// See [`Summary::is_detached`](membership::Summary::is_detached).
     pub is_detached: bool,
+    /// The node started from data that may lack acknowledged writes, and has neither served nor followed a master since.
+    pub may_have_lost_writes: bool,
     probed_at: Option<MonoMs>,
     /// The reason for asynchronous replication, since when it holds, and whether it has been logged.
     reason: Option<(Reason, MonoMs, bool)>,
@@ -95,8 +97,21 @@ impl SyncDriver {
             // The commands that wait for the record to be off give up after a while.
             ha.plane.order_clients(ClientOrder::Resume);
         }
+        self.announce_restart(ha);
         self.probe(ha, now);
         self.log_reason(ha, now);
+    }
+
+    /// A master that crashes while its group's record is off may come back with older data, and no failover announces that.
+    fn announce_restart(&mut self, ha: &Ha<'_>) {
+        let is_serving = !ha.plane.storage().is_loading && ha.role.writes() == Writes::Serve;
+        if (is_serving || ha.is_replica())
+            && std::mem::take(&mut self.auto.may_have_lost_writes)
+            && !ha.is_replica()
+            && !ha.in_sync().is_on()
+        {
+            ha.plane.log(3, "+possible-loss Replication was asynchronous, and this master has restarted from files that may lack its last writes.");
+        }
     }
 
     fn probe(&mut self, ha: &Ha<'_>, now: MonoMs) {
