@@ -211,7 +211,8 @@ pub(crate) fn receive(c: &mut Core, m: &mut Master, hello: &Hello, via_member: b
     vote::heard_from(m, &hello.runid, hello.master_config_epoch);
     if crate::sync::is_on(c, m) && !same_addr {
         // Only the record changes the master, but the node that a peer names may have a newer one.
-        return crate::info::add_replica(c, m, &hello.master_host, hello.master_port);
+        let (host, port) = (&hello.master_host, hello.master_port);
+        return crate::sync::discovery::discover_at(c, m, host, port, false);
     }
     if hello.master_config_epoch > m.config_epoch {
         let addr = c.addr(&hello.master_host, hello.master_port);

@@ -32,7 +32,7 @@ impl Sentinel {
         if let Some(m) = self.masters.get_mut(name) {
             let c = &mut self.c;
             for (host, port) in nodes {
-                sync::discover(c, m, &format!("{host}:{port}"), true);
+                sync::discovery::watch(c, m, host, *port, true);
             }
             let is_gone = |addr: &Addr, list: &[(String, u16)]| {
                 !list.iter().any(|(host, port)| addr.is(host, *port))

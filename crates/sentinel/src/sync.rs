@@ -5,13 +5,15 @@
 
 mod auto;
 mod calls;
+pub(crate) mod discovery;
 mod orders;
 
+use discovery::discover;
 pub(crate) use orders::{failover, hand_over};
 
 use crate::api::{ConnId, LogLevel, Output};
 use crate::core::Core;
-use crate::info::{self, Which, node_event};
+use crate::info::{Which, node_event};
 use crate::link::{Channel, Pending};
 use crate::model::{Master, Node, Role};
 use crate::timing::EPOCH_MAX;
@@ -20,7 +22,7 @@ use membership::{
     Ballot, Order, Poll, Reason, Record, Report, Stamp, Summary, Trouble, Voter, Voters,
 };
 use resp::Value;
-use role::{Endpoint, Message};
+use role::Message;
 use stdx::MonoMs;
 
 /// How often a node is polled when nothing changes. One that owes its report for as long counts as absent.
@@ -46,6 +48,8 @@ pub(crate) struct Contact {
     has_moved: bool,
     /// It has tried to replicate from a node of the group.
     has_called: bool,
+    /// Another node or the record has named its address, which may have been outdated by then.
+    is_hearsay: bool,
     /// It has replicated from a master without a record, so it has none either.
     is_new: bool,
     order: Option<Order>,
@@ -222,16 +226,6 @@ pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Valu
     callers.iter().for_each(|address| discover(c, m, address, true));
 }
 
-pub(crate) fn discover(c: &mut Core, m: &mut Master, address: &str, is_caller: bool) {
-    let Some(Endpoint { host, port }) = Endpoint::parse(address).filter(|at| at.port != 0) else {
-        return;
-    };
-    info::add_replica(c, m, &host, port);
-    if let Some(node) = m.replica_at(&host, port).and_then(|key| m.replicas.get_mut(&key)) {
-        node.sync.has_called |= is_caller;
-    }
-}
-
 /// Follows the record. It runs before the master is judged.
 pub(crate) fn observe(c: &mut Core, m: &mut Master) {
     announce(c, m);
@@ -250,7 +244,9 @@ pub(crate) fn observe(c: &mut Core, m: &mut Master) {
     let leader = find(m, |node| leads(c, m, node));
     m.sync.leaderless_since =
         m.sync.leaderless_since.or(Some(c.now())).filter(|_| leader.is_none());
-    if leader.is_none() {
+    if leader.is_some() {
+        discovery::forget_hearsay(c, m);
+    } else {
         for member in &record.members {
             if !m
                 .nodes()
