@@ -527,7 +527,7 @@ directives! {
         repl_backlog_ttl: u64 = "repl-backlog-ttl", Kind::Time(Seconds, 0, LONG), "3600", Runtime, 0, "Seconds without replicas after which the backlog is freed; 0 = never.";
         repl_disable_tcp_nodelay: bool = "repl-disable-tcp-nodelay", BOOL, "no", Runtime, 0, "Fewer, larger packets to replicas.";
         repl_diskless_sync: bool = "repl-diskless-sync", BOOL, "yes", Runtime, 0, "Stream full syncs without writing a file first.";
-        repl_diskless_sync_delay: u32 = "repl-diskless-sync-delay", Kind::Time(Seconds, 0, INT), "5", Runtime, 0, "Seconds that a full sync waits for more replicas. Sync mode does not wait.";
+        repl_diskless_sync_delay: u32 = "repl-diskless-sync-delay", Kind::Time(Seconds, 0, INT), "5", Runtime, 0, "Seconds that a full sync waits for more replicas. Sync mode does not wait, nor does a new group with the default value.";
         repl_diskless_sync_max_replicas: u32 = "repl-diskless-sync-max-replicas", int(0, INT), "0", Runtime, 0, "Start the sync early when this many replicas are waiting; 0 = always wait.";
         empty_master_guard: EmptyMasterGuard = "empty-master-guard", CHOICE, "auto", Runtime, 0, "Keep the data of a replica whose master comes back empty; auto = where a Sentinel watches, and in a cluster (Redoubt only).";
         repl_diskless_load: ReplDisklessLoad = "repl-diskless-load", CHOICE, "disabled", Runtime, 0, "Load a full sync straight from the link.";

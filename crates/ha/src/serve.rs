@@ -128,6 +128,10 @@ pub fn master_options(config: &config::Config) -> MasterOptions {
         diskless_sync: config.repl_diskless_sync,
         diskless_sync_delay_ms: u64::from(config.repl_diskless_sync_delay) * 1000,
         diskless_sync_max_replicas: config.repl_diskless_sync_max_replicas as usize,
+        // A new group is unprotected until its first sync. A delay that the user has chosen stays.
+        syncs_new_group_at_once: config.replication_mode == config::ReplicationMode::Auto
+            && config.repl_diskless_sync_delay
+                == config::Config::default().repl_diskless_sync_delay,
         syncs_at_once_when_blank: config.cluster_enabled
             && config.empty_master_guard != config::EmptyMasterGuard::No,
         ping_period_ms: u64::from(config.repl_ping_replica_period) * 1000,

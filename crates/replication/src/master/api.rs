@@ -83,6 +83,8 @@ pub struct MasterOptions {
     /// A node without any history does not delay the sync of a replica that has one. So in a cluster, where that
     /// replica has to find its master empty before a client writes to it.
     pub syncs_at_once_when_blank: bool,
+    /// A node without any history does not delay the sync of a replica that has none either.
+    pub syncs_new_group_at_once: bool,
     /// `repl-ping-replica-period`
     pub ping_period_ms: u64,
     /// `repl-timeout`
@@ -102,6 +104,7 @@ impl Default for MasterOptions {
             diskless_sync_delay_ms: 5_000,
             diskless_sync_max_replicas: 0,
             syncs_at_once_when_blank: false,
+            syncs_new_group_at_once: false,
             ping_period_ms: 10_000,
             timeout_ms: 60_000,
             backlog_ttl_ms: 3_600_000,

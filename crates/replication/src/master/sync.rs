@@ -59,11 +59,15 @@ impl MasterSide {
             if self.psync(now, id, &name, args.at(1), argument) {
                 return;
             }
-            let is_blank = self.options.syncs_at_once_when_blank && self.log.offset() == 0;
+            let is_first = self.log.offset() == 0
+                && match argument > 1 {
+                    true => self.options.syncs_at_once_when_blank,
+                    false => self.options.syncs_new_group_at_once,
+                };
             // In sync mode the group may be blocked until it has this copy.
             let is_needed = self.watermarks.in_sync().is_on();
             if let Some(conn) = self.find(id) {
-                conn.is_urgent = conn.is_follower || is_needed || (is_blank && argument > 1);
+                conn.is_urgent = conn.is_follower || is_needed || is_first;
             }
         } else if let Some(conn) = self.find(id) {
             conn.pre_psync = true;
