@@ -6,11 +6,15 @@ services:
     image: ${REDOUBT_IMAGE:-redoubt}
     container_name: redis-master
     command: redis-server --requirepass masterpass --masterauth masterpass
+    volumes:
+      - master:/data
 
   redis-replica-1:
     image: ${REDOUBT_IMAGE:-redoubt}
     container_name: redis-replica-1
     command: redis-server --replicaof redis-master 6379 --requirepass masterpass --masterauth masterpass
+    volumes:
+      - replica-1:/data
     depends_on:
       - redis-master
 
@@ -18,6 +22,8 @@ services:
     image: ${REDOUBT_IMAGE:-redoubt}
     container_name: redis-replica-2
     command: redis-server --replicaof redis-master 6379 --requirepass masterpass --masterauth masterpass
+    volumes:
+      - replica-2:/data
     depends_on:
       - redis-master
 
@@ -47,3 +53,8 @@ services:
       - ./sentinel.conf:/etc/sentinel.conf
     depends_on:
       - redis-master
+
+volumes:
+  master:
+  replica-1:
+  replica-2:

@@ -176,7 +176,6 @@ def test_an_outdated_replica_is_promoted_only_by_an_order(world, remedy):
     replica.start()
     for sentinel in group.sentinels:
         sentinel.wait_log(r"\+sync-blocked", timeout=RECOVERY)
-        # Bitnami's start script founds a new group if the sentinels name no master.
         assert sentinel.master_addr() == (master.ip, master.port)
     assert replica.role_name() == "slave"
     if remedy == "the master returns":
@@ -215,6 +214,31 @@ def test_a_master_that_returns_empty_does_not_erase_its_replicas(world):
     assert master is not first and master.cmd("GET", "kept") == "1"
 
 
+@FULL
+@pytest.mark.parametrize("has_volume", [True, False])
+def test_a_start_script_that_asks_the_sentinels_founds_no_second_master(world, has_volume):
+    """Bitnami's script starts a pod as master if the sentinels name that pod or nobody, and as a replica otherwise."""
+    group = default_group(world, 3, AOF)
+    (first, *replicas), ledger = group.data, Ledger.on_group(group)
+    for replica in replicas:
+        replica.pause()
+    first.kill9()
+    for sentinel in group.sentinels:
+        sentinel.wait_log(r"\+sdown master", timeout=RECOVERY)
+        assert sentinel.master_addr() == (first.ip, first.port)
+    if not has_volume:
+        wipe(first)
+    first.start()
+    wait_fields(first, role="master", replication_mode="sync")
+    with pytest.raises((redis.ResponseError, TimeoutError)):
+        first.cmd("SET", "second master", 1, timeout=3)
+    for replica in replicas:
+        replica.resume()
+    wait_healthy(group)
+    ledger.verify()
+    assert not announced_loss(world.processes)
+
+
 def test_a_controller_sets_roles_with_replicaof(world):
     group = default_group(world, 3, down_after=60_000)
     old, new, third = group.data
@@ -226,3 +250,20 @@ def test_a_controller_sets_roles_with_replicaof(world):
     for node in others(group.data, new):
         node.wait_replica_of(new)
     assert new.cmd("GET", "kept") == "1"
+
+
+@FULL
+def test_an_asynchronous_master_that_restarts_from_older_data_says_so(world):
+    group = default_group(world, 2, "appendonly no", "save 3600 1")
+    master = group.data[0]
+    kill_all(group.sentinels)
+    wait_fields(master, replication_mode="async")
+    wait_writable(master)
+    master.stop()
+    master.start()
+    wait_writable(master)
+    assert not announced_loss([master])
+    master.kill9()
+    master.start()
+    wait_writable(master)
+    wait_until(lambda: announced_loss([master]), "the master announces a possible loss")

@@ -123,9 +123,9 @@ def test_no_acknowledged_task_is_lost_and_the_worker_stays(world, folder, name, 
         with fault(example, master):
             example.wait_master([node for node in example.data if node is not master])
     example.verify()
-    # The data nodes keep their volumes. A sentinel without a named volume loses its files.
+    # A service without a named volume loses its files.
     example.compose("down", example.servers)
-    for path in world.dir.glob("unnamed-*sentinel*"):
+    for path in world.dir.glob("unnamed-redis*"):
         shutil.rmtree(path)
     example.compose("up", example.servers)
     example.verify()

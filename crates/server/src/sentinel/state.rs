@@ -8,6 +8,7 @@
 //! there. Texts come in and go out here; nothing is opened.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// Name of the file in `dir`.
 pub const STATE_FILE: &str = "sentinel.conf";
@@ -24,7 +25,7 @@ pub fn belongs_to(text: &[u8], configuration: &str) -> bool {
 
 /// The text to start from: the configuration's `sentinel` lines, with what the old state adds. What the
 /// configuration itself holds of a state is another sentinel's if it is `shared`, and out of date if there
-/// is an old state.
+/// is an old state. A new sentinel still takes the replicas that it lists by name, because every address in it may be outdated.
 pub fn merged(configuration: &str, lines: &[Vec<u8>], shared: bool, old: Option<&[u8]>) -> Vec<u8> {
     let settings = || lines.iter().filter(|line| learnt_of(line).is_none());
     let digest = format!("{DIGEST}{:016x}", digest_of(settings()));
@@ -43,8 +44,10 @@ pub fn merged(configuration: &str, lines: &[Vec<u8>], shared: bool, old: Option<
     let masters: BTreeMap<String, &[u8]> =
         old.iter().filter_map(|line| Some((monitored(line)?, *line))).collect();
     let mut names = Vec::new();
-    let drops_learnt = shared || old.iter().any(|line| learnt_of(line).is_some());
-    for line in lines.iter().filter(|line| !drops_learnt || learnt_of(line).is_none()) {
+    let is_new = old.iter().all(|line| learnt_of(line).is_none());
+    let is_kept =
+        |line: &&Vec<u8>| learnt_of(line).is_none() || (is_new && (!shared || names_replica(line)));
+    for line in lines.iter().filter(is_kept) {
         match monitored(line) {
             Some(name) => {
                 // Who is master now was learnt; how many must agree was configured.
@@ -99,6 +102,12 @@ fn learnt_of(line: &[u8]) -> Option<Learnt> {
         }
         _ => None,
     }
+}
+
+/// Whether this is a `known-replica` line with a host name.
+fn names_replica(line: &[u8]) -> bool {
+    matches!(words_of(line).as_deref(), Some([_, directive, _, host, _])
+        if directive.eq_ignore_ascii_case("known-replica") && host.parse::<IpAddr>().is_err())
 }
 
 fn words(line: &[u8]) -> Vec<Vec<u8>> {
@@ -170,8 +179,9 @@ mod tests {
 
     #[test]
     fn the_state_of_another_sentinel_is_not_ours() {
-        let shared = format!("{CONF}sentinel myid abc\nsentinel known-replica m r 1\n");
-        assert!(text(&merged("c", &lines(&shared), true, None)).ends_with(CONF));
+        let named = format!("{CONF}sentinel known-replica m r 1\n");
+        let shared = format!("{named}sentinel myid abc\nsentinel known-replica m 10.0.0.1 1\n");
+        assert!(text(&merged("c", &lines(&shared), true, None)).ends_with(&named));
         // A file that nobody writes may bring an identity along.
         assert!(text(&merged("c", &lines(&shared), false, None)).ends_with(&shared));
         let own = text(&merged("c", &lines(CONF), true, None)) + "sentinel myid def\n";
