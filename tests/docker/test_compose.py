@@ -93,7 +93,8 @@ def tutorial(request, tmp_path):
     if stack.as_redis:
         # Nobody is told of the end: the sentinels have to find out.
         file = stack.folder / "docker-compose.yml"
-        file.write_text(file.read_text().replace("redis-server ", "redis-server --shutdown-handover no "))
+        flags = "--shutdown-handover no --replication-mode async"
+        file.write_text(file.read_text().replace("redis-server ", f"redis-server {flags} "))
     stack.compose("up", "-d")
     yield stack
     stack.compose("down", "-v")
@@ -196,7 +197,10 @@ def test_the_sentinel_tutorial(tutorial):
         stack.sentinel(sentinel, "set", "mymaster", "crash-grace", "200")
     marks = {sentinel: len(logs(sentinel)) for sentinel in SENTINELS}
     docker("kill", new_master)
-    third = switched(stack, marks, second)
+    if stack.as_redis:
+        third = switched(stack, marks, second)
+    else:
+        third = wait_until(lambda: agreed(stack, second), "all sentinels name the same new master")
     docker("start", new_master)
     wait_until(lambda: stack.info(new_master).get("role") == "slave", "rotation")
     settled(stack, third)
