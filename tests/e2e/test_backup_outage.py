@@ -76,7 +76,7 @@ def test_a_rolling_restart_during_an_outage_leaves_no_gap(world, shape):
     repair(s3, archive)
     assert (archive.list()["gaps"], len(archive.list()["snapshots"])) == ([], 1)
     for count, until in enumerate(moments, 1):
-        assert f"Wrote {count} keys" in restored(world, archive, until)
+        assert f"Wrote {count} key" in restored(world, archive, until)
 
 
 def test_memory_pressure_costs_a_gap_that_every_tool_reports_and_no_key(world):

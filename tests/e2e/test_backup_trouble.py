@@ -45,7 +45,7 @@ def test_changes_of_master_without_a_follower_leave_no_gap(world, shape, restart
         # A restarted master marks no times until it hears of the backup, so its write counts as made when it was read.
         moments[-1] = archive.list()["newest"]
     for count, until in enumerate(moments, 1):
-        assert f"Wrote {count} keys" in restored(world, archive, until)
+        assert f"Wrote {count} key" in restored(world, archive, until)
 
 
 @pytest.mark.parametrize("end", ["stop", "kill9"])
