@@ -212,6 +212,7 @@ def test_identical_sentinels_keep_their_identities_through_down_and_up(compose):
     assert [sentinel.cmd("SENTINEL", "MYID") for sentinel in compose.sentinels] == ids[::-1]
     compose.settle()
     master = compose.wait_master()
+    wait_until(lambda: b"sync_copies:2" in master.cmd("INFO", "replication"), "the replica is a member again")
     master.stop(signal.SIGKILL)
     assert compose.wait_master(but=master, timeout=60).cmd("INCR", "counter") == 2
 

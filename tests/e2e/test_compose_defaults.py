@@ -124,8 +124,8 @@ def test_no_acknowledged_task_is_lost_and_the_worker_stays(world, folder, name, 
             example.wait_master([node for node in example.data if node is not master])
     example.verify()
     # A service without a named volume loses its files.
-    example.compose("down", example.servers)
+    example.stack.compose("down")
     for path in world.dir.glob("unnamed-redis*"):
         shutil.rmtree(path)
-    example.compose("up", example.servers)
+    example.stack.compose("up")
     example.verify()

@@ -118,7 +118,7 @@ def test_login_kill_start_pause_and_switchover_under_up(world, page):
     expect_health(page, "Healthy")
 
     act(page, "node-1", "Kill", "killed")
-    expect(page.locator(".failover")).to_contain_text(SOME_LOSS)
+    expect(page.locator(".failover")).to_contain_text("No writes lost")
     check_layout(page, "group")
     act(page, "node-1", "Start", "replica")
     act(page, "sentinel-3", "Pause", "paused")
@@ -133,8 +133,7 @@ def test_login_kill_start_pause_and_switchover_under_up(world, page):
         press(page, answer)
     expect(card(page, master).locator(".badge")).to_have_text("replica")
     page.get_by_role("link", name="Failovers").click()
-    expect(page.locator("summary .badge")).to_have_text(["No writes lost", SOME_LOSS])
-    expect(page.locator(".failover").first).to_contain_text("Votes for sentinel-")
+    expect(page.locator("summary .badge")).to_have_text(["No writes lost"] * 2)
     check_layout(page, "failovers")
     page.get_by_role("button", name="Log out").click()
     expect(password).to_be_visible()

@@ -68,7 +68,7 @@ def test_clients_of_the_router_notice_nothing_in_sync_mode(world, shape):
 @FULL
 def test_clients_of_the_router_notice_a_crash_in_async_mode(world):
     out, _ = drill(world.dir, 1, "--router", "--mode", "async", "--only", "kill", "--faults", 1)
-    assert re.search(r"^Behind the router: \d+ jobs, [1-9]\d* client errors", out, re.M)
+    assert re.search(r"^Behind the router: \d+ jobs, [1-9]\d* client error", out, re.M)
 
 
 @FULL

@@ -19,7 +19,8 @@ WRITES = {
 
 
 def repeat(name, write):
-    for number in itertools.count():
+    # A restarted site must not use its numbers again.
+    for number in itertools.count(int(time.monotonic() * 1000)):
         time.sleep(0.05)
         try:
             write(number)
