@@ -205,6 +205,13 @@ impl Shards {
             .store(if layout.has_slots() { u64::MAX } else { asked.0 + LEASE_MS }, Relaxed);
     }
 
+    /// This node is about to replace its image, as in a full sync. A confirmation does not pass on to an older image.
+    pub fn note_replacement(&self, old: Version, new: Version) {
+        if old.root.is_some() && !new.covers(old) {
+            self.current_until.store(0, Relaxed);
+        }
+    }
+
     /// A shard that has lost its slots needs a lease again.
     pub fn observe(&self, layout: &Layout, now: MonoMs) {
         if !layout.has_slots() {

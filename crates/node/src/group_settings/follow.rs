@@ -50,6 +50,8 @@ impl Node {
         }
         let _all = self.all_keys();
         if self.log.tenure() == tenure {
+            let old = self.group_settings.image().unwrap_or_default().version();
+            self.group_settings.shards().note_replacement(old, image.version());
             self.group_settings.install(self, image, 0)?;
             // It may be in no stream, so this node's own replicas need a new handshake.
             self.master_input(self.now().mono(), MasterInput::DropReplicas, None);

@@ -134,7 +134,7 @@ impl Fetcher {
             let has = |newer: &Image| {
                 node.group_settings().image().is_some_and(|it| it.version().covers(newer.version()))
             };
-            if !wait(TICK, |_| round.newer.as_deref().is_none_or(has)) {
+            if !wait(TICK, |_| has(round.newer.as_ref().unwrap_or(own))) {
                 return Ok(());
             }
         } else if let Some(first) = &round.founding {

@@ -77,3 +77,13 @@ fn a_change_waits_for_shards_with_slots_and_for_the_leases_of_others() {
         assert_eq!([LEASE_MS, LEASE_MS + 1].map(lacking), expected);
     }
 }
+
+#[test]
+fn a_full_sync_that_brings_an_older_image_ends_the_lease() {
+    for (new, stays) in [(image(0, 3), true), (image(0, 1), false), (Image::default(), false)] {
+        let shards = Shards::default();
+        shards.confirm(&layout(2), MonoMs(0));
+        shards.note_replacement(image(0, 2).version(), new.version());
+        assert_eq!(shards.is_current(MonoMs(1)), stays);
+    }
+}

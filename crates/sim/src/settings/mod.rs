@@ -12,6 +12,7 @@
 mod tests;
 
 use crate::client::Connection;
+use crate::sync::promise::is_asynchronous_failover;
 use crate::{HostId, World};
 use node::group_settings::Stamp;
 use os::time::Duration;
@@ -107,7 +108,11 @@ impl Logins {
         self.book.borrow_mut().check(world);
         world.report.count("logins revoked", self.book.borrow().revoked.len() as u64);
         world.report.count("revoked logins refused", self.book.borrow().refused.len() as u64);
-        let result = self.book.borrow().failure.clone().map_or_else(|| self.compare(world), Err);
+        let compare = || match last_asynchronous_failover_us(world) {
+            Some(_) => self.same_images(world),
+            None => self.compare(world),
+        };
+        let result = self.book.borrow().failure.clone().map_or_else(compare, Err);
         let is_excused =
             !world.lines(None, "+possible-loss").is_empty() && self.book.borrow().was_destroyed;
         if result.is_err() && is_excused {
@@ -153,6 +158,12 @@ impl Logins {
     }
 }
 
+/// Such a failover can lose the changes before it, and the old master may go on serving.
+fn last_asynchronous_failover_us(world: &World) -> Option<u64> {
+    let announced = world.lines(None, "+possible-loss");
+    announced.iter().rfind(|line| is_asynchronous_failover(&line.text)).map(|line| line.at_us)
+}
+
 impl Book {
     fn look_at_disks(&mut self, world: &World) {
         let highest = |book: &Book| book.disks.values().map(|(_, stamp)| *stamp).max();
@@ -180,15 +191,15 @@ impl Book {
         for Accepted { host, login, as_master, started_us } in std::mem::take(&mut self.accepted) {
             let (name, at_us) = &self.revoked[login];
             let is_asynchronous = world.node(host, |node| !node.in_sync().is_on()) == Some(true);
-            let was_replaced = || {
-                let announced = world.lines(None, "+possible-loss");
-                announced
-                    .iter()
-                    .any(|line| crate::sync::promise::is_asynchronous_failover(&line.text))
-            };
+            let failover_us = last_asynchronous_failover_us(world);
             let how = match () {
-                () if as_master && is_asynchronous && was_replaced() => {
-                    world.report.count("revoked logins accepted in an announced split brain", 1);
+                () if failover_us >= *at_us
+                    || (as_master && is_asynchronous && failover_us.is_some()) =>
+                {
+                    world.report.count(
+                        "revoked logins accepted after an announced asynchronous failover",
+                        1,
+                    );
                     continue;
                 }
                 () if as_master => "as a master",
