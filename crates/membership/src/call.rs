@@ -46,7 +46,7 @@ pub struct Call {
     pub floor: Ballot,
     /// Its incarnations that nobody needs to wait for any more; see [`Proposer::release`](crate::Proposer::release).
     pub released: Vec<Id>,
-    /// If it is that record's master and follows nobody: whether it still has its data.
+    /// If it is that record's master and follows nobody: whether it still has its data, and is not shutting down.
     pub master_has_data: Option<bool>,
 }
 

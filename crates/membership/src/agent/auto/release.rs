@@ -8,13 +8,16 @@ use crate::agent::{Agent, Since};
 use crate::{CALL_VALID_MS, Call, Record};
 use stdx::MonoMs;
 
+/// How long a replica that shuts down waits to hear that its master is shutting down too.
+const STOPPING_MS: u64 = 100;
+
 #[derive(Debug, Default)]
 pub(super) struct Release {
     /// Since when the voters cannot commit.
     without_voters: Since,
     /// This replica has released its master since then.
     is_done: bool,
-    /// When the record's master last called, and whether it has its data.
+    /// When the record's master last called, and whether it can go on with its data.
     master_called: Option<(MonoMs, bool)>,
 }
 
@@ -38,7 +41,7 @@ impl Agent {
             is_auto: self.may_release(),
             floor: proposer.floor(),
             released: if is_saved { proposer.journal().given_up.clone() } else { Vec::new() },
-            master_has_data: master.map(|master| proposer.holds(master)),
+            master_has_data: master.map(|it| proposer.holds(it) && !self.facts.is_stopping),
             ..call
         }
     }
@@ -70,16 +73,15 @@ impl Agent {
         release.is_done &= is_stuck;
         let is_due = release.without_voters.at_least(now, GIVE_UP_MS);
         // A replica keeps its claim unless the master is known to be able to go on.
-        let has_master = self.facts.is_linked
-            || release.master_called.is_some_and(|(at, has_data)| {
-                now.since(at) < CALL_VALID_MS && (has_data || !is_member)
-            });
+        let called = release.master_called.filter(|(at, _)| now.since(*at) < CALL_VALID_MS);
+        let has_master = called.map_or(self.facts.is_linked, |(_, goes_on)| goes_on || !is_member);
+        let is_stopping =
+            self.facts.is_stopping && release.without_voters.at_least(now, STOPPING_MS);
         if self.facts.is_master {
             if is_due && !self.facts.is_leaving {
                 self.proposer.switch_off();
             }
-        } else if (is_due || (is_stuck && self.facts.is_stopping)) && has_master && !release.is_done
-        {
+        } else if (is_due || is_stopping) && has_master && !release.is_done {
             release.is_done = self.proposer.release();
         }
     }
