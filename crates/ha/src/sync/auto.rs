@@ -1,6 +1,7 @@
 //! What workers tell the driver for `replication-mode auto`.
 
 use crate::{Ha, lock};
+use membership::Record;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -55,6 +56,14 @@ impl Ha<'_> {
     /// Whether a record that is on binds this node, even if it cannot serve at the moment.
     pub fn has_sync_record(&self) -> bool {
         lock(&self.sync.published).is_bound
+    }
+
+    /// Whether this master's group has switched its record off under `auto`.
+    pub fn has_left_sync(&self) -> bool {
+        let is_off = |record: &Record| record.is_auto && !record.is_on;
+        !self.is_replica()
+            && (lock(&self.sync.published).report.as_ref())
+                .is_some_and(|report| report.committed.as_ref().is_some_and(is_off))
     }
 
     /// Asks a master under `auto` to replicate asynchronously for a while, for a command that sync mode does not allow. True while

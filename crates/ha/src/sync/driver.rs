@@ -193,10 +193,11 @@ impl SyncDriver {
             data.as_ref().map(|data| self.file.completed_by(data)).unwrap_or_default();
         // Otherwise a file that is written later might pass for the missing one.
         self.file.complete.take_if(|_| stands_in_for.is_empty());
+        let has_stopped_cleanly = self.file.complete.as_ref().is_some_and(|it| it.is_final);
+        self.auto.may_have_lost_writes = !has_stopped_cleanly
+            && self.file.journal.committed.as_ref().is_some_and(|it| it.is_auto && !it.is_on);
         self.file.complete.iter_mut().for_each(|complete| complete.is_final = false);
         self.diverged = (self.file.has_diverged && data.is_some()).then_some(incarnation);
-        self.auto.may_have_lost_writes = stands_in_for.is_empty()
-            && self.file.journal.committed.as_ref().is_some_and(|it| it.is_auto && !it.is_on);
         let proposer = Proposer::new(self.file.journal.clone(), incarnation, stands_in_for);
         self.agent = Agent::new(now, proposer, Prng::new(self.prng.next_u64()));
         (self.loaded, self.holds_until) = (data.map(|data| (incarnation, data)), now + HOLD_MS);

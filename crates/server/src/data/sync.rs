@@ -162,10 +162,11 @@ pub struct Stopped {
 }
 
 impl Stopped {
-    /// `None` unless the node is in sync mode, and nothing can change its data any more.
+    /// `None` unless the node is in sync mode or a master that has left it, and nothing can change its data any more.
     pub fn note(node: &Node) -> Option<Stopped> {
         let is_still = !node.scripts().is_busy() && !node.persistence().is_loading();
-        (node.in_sync().is_on() && is_still).then(|| Stopped {
+        let is_asked = node.in_sync().is_on() || node.ha().has_left_sync();
+        (is_asked && is_still).then(|| Stopped {
             dirty: node.dirty(),
             incarnation: node.repl().link().incarnation(),
             rdb: DataFile {
