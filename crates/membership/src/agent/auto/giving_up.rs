@@ -42,7 +42,8 @@ impl Agent {
 
     pub(super) fn tend_giving_up(&mut self) {
         let record = self.record().filter(|record| record.is_auto && record.is_on);
-        let is_whole = record.is_some_and(|it| !it.members.iter().any(|it| self.is_absent(it)));
+        let is_whole =
+            record.is_some_and(|it| !self.needed_members(it).iter().any(|it| self.is_absent(it)));
         let is_allowed = match record {
             Some(record) => self.may_give_up(record),
             None => self.may_replace_unknown_group(),
@@ -68,8 +69,15 @@ impl Agent {
         }
     }
 
+    /// Without most voters, a proposal that removes a member cannot commit, so the group still waits for that member.
+    fn needed_members<'a>(&'a self, record: &'a Record) -> &'a [Member] {
+        let committed = self.proposer.committed().filter(|it| it.is_on && !self.has_quorum());
+        let larger = committed.filter(|it| it.members.len() > record.members.len());
+        &larger.unwrap_or(record).members
+    }
+
     fn may_give_up(&self, record: &Record) -> bool {
-        let absent = record.members.iter().filter(|member| self.is_gone(member)).count();
+        let absent = self.needed_members(record).iter().filter(|it| self.is_gone(it)).count();
         let is_loading = self.facts.is_loading || self.loading(record).is_some();
         if absent == 0 || is_loading || self.auto.leaderless.0.is_none() {
             return false;
