@@ -270,3 +270,22 @@ def test_an_asynchronous_master_that_restarts_from_older_data_says_so(world):
     master.start()
     wait_writable(master)
     wait_until(lambda: announced_loss([master]), "the master announces a possible loss")
+
+
+@FULL
+def test_a_removal_that_cannot_commit_does_not_keep_a_group_from_giving_up(world):
+    group = default_group(world, 2, AOF)
+    (master, replica), lost = group.data, group.sentinels[1:]
+    master.cmd("CONFIG", "SET", "loglevel", "verbose")
+    master.cmd("SET", "kept", 1)
+    for sentinel in lost:
+        sentinel.pause()
+    replica.kill9()
+    master.wait_log(r"Proposing .* members \S+\n")
+    kill_all(lost)
+    wipe(replica)
+    replica.start()
+    for _ in lost:
+        world.sentinel(PRODUCT, *sentinel_lines(master))
+    wait_writable(master)
+    assert master.cmd("GET", "kept") == "1"
