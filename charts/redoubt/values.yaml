@@ -44,7 +44,7 @@ node:
   shards: 0
   # With shards, the databases that are spread over all of them, such as [0]. Fixed after installation.
   spread: []
-  # Any directive, such as `maxmemory: 1gb`.
+  # Any directive, such as `maxmemory: 1gb`. `appendfsync` is `always` unless you set it.
   config:
     appendonly: true
   storage:

@@ -224,6 +224,7 @@ def health(container):
 def django(tmp_path):
     stack = example("compose-django", tmp_path, f"django{os.getpid()}")
     yield stack
+    print(stack.compose("logs", "--no-color", "--tail", "200"))
     stack.compose("down", "-v")
 
 
@@ -336,7 +337,8 @@ def test_a_client_on_the_host_and_one_in_a_container(django):
         ip, port = asked_inside(client_inside)
         assert (ip, port) == (ip_of(nodes[master]), "6379")
         assert docker("exec", nodes[client_inside], "redis-cli", "-h", ip, "set", "inside", master).strip() == "OK"
-        wait_until(lambda: stack.info(nodes[other]).get("master_link_status") == "up", "the other one follows")
+        # A replica that has just returned is not in the in-sync set yet, and so may not take over.
+        wait_until(lambda: stack.info(nodes[master]).get("sync_copies") == "2", "the other one counts as a copy")
         with socket.create_connection(sentinels[1], 10) as listener:
             listener.sendall(b"*2\r\n$9\r\nSUBSCRIBE\r\n$14\r\n+switch-master\r\n")
             docker("kill", nodes[master])

@@ -49,6 +49,9 @@ class Disk:
             subprocess.run(["fsfreeze", "--freeze" if how else "--unfreeze", self.dir], check=True)
         self.is_frozen = how
 
+    def make_read_only(self):
+        subprocess.run(["mount", "-o", "remount,ro", self.dir], check=True)
+
     def cut_power(self):
         """What was not synced is lost. Every call on it fails from here on."""
         folder = os.open(self.dir, os.O_RDONLY)

@@ -518,7 +518,7 @@ def move_taken_over(scene):
     write(source, group, "last")
     source.kill9()
     wait_finding(first, "blocked")
-    first.group("accept-loss")
+    first.group("accept-loss", "--yes")
     facts = {"contents": contents(master_of(group))}
     scene.record_card("after-takeover", first)
     stop_all(group)

@@ -79,7 +79,10 @@ class Group:
             is_whole = now["copies"] == copies and {entry["port"] for entry in now["machines"]} == ports
             # Just after a switchover, the old master may still be listed as one.
             has_masters = [entry["role"] for entry in now["machines"]].count("master") == now.get("shards_wanted", 1)
-            return is_whole and has_masters and now["state"] == "ok" and not now.get("resizing")
+            # A first machine that has got company still has --expect 1.
+            failures = {finding["code"] for finding in now["findings"] if finding["level"] == "failure"}
+            is_ok = now["state"] == "ok" or (self.shape, now["state"], failures) == ("one", "degraded", {"expect-one"})
+            return is_whole and has_masters and is_ok and not now.get("resizing")
 
         return self.until("the group has settled", is_settled)
 

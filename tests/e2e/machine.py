@@ -4,6 +4,7 @@ import functools
 import os
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -30,3 +31,12 @@ def unshare(*namespaces):
     if not _works(*command, tool("ip"), "link"):
         pytest.skip("needs root or unprivileged user namespaces")
     return command
+
+
+def preloaded(name, folder):
+    """Builds libs/NAME.c in `folder`, for LD_PRELOAD."""
+    if "libc.so" not in subprocess.run(["ldd", os.environ["REDOUBT_BIN"]], capture_output=True, text=True).stdout:
+        pytest.skip("a static binary ignores LD_PRELOAD")
+    library, source = folder / f"{name}.so", Path(__file__).parent / "libs" / f"{name}.c"
+    subprocess.run([tool("cc"), "-shared", "-fPIC", "-o", library, source], check=True)
+    return library

@@ -108,10 +108,13 @@ def found(world, *args, **options):
     return machines
 
 
-def wait_whole(machines):
+def wait_whole(machines, despite=None):
+    """`despite` is the code of a failure that the status must have."""
     def check():
         status = machines[0].status()
-        if (status["state"], status["copies"]) != ("ok", len(machines)):
+        failures = {finding["code"] for finding in status["findings"] if finding["level"] == "failure"}
+        is_fine = (status["state"], failures) == ("degraded", {despite}) if despite else status["state"] == "ok"
+        if not is_fine or status["copies"] != len(machines):
             raise OSError(json.dumps(status))
         return status
     return wait_until(check, "every machine counts as a copy", SETTLE, 0.2)

@@ -41,7 +41,7 @@ def test_a_loss_that_was_accepted_on_empty_machines_is_undone(world):
     survivor.stop()
     asked = decline_at_a_terminal(first)
     assert "does not answer, and had 200 keys" in asked and "Type yes" in asked and "Nothing was changed" in asked
-    first.group("accept-loss")
+    first.group("accept-loss", "--yes")
     fill(first, "since", 5)
     survivor.start()
     wait_whole(machines)

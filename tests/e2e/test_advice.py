@@ -183,7 +183,7 @@ def test_the_advice_after_the_loss_of_most_machines(group):
     kill_all(lost)
     wait_finding(group, "blocked", "accept-loss")
     assert "group remove" not in group.run("status", code=1)
-    follow(group, "blocked", "accept-loss")
+    follow(group, "blocked", "accept-loss", "--yes")
     for machine in lost:
         machine.wipe()
         machine.start()

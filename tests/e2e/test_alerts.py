@@ -214,6 +214,7 @@ def unwritable_archive(group, monitor, past):
 
 def crash_of_the_only_machine(group, monitor, past):
     [machine] = group.machines
+    machine.cmd("CONFIG", "SET", "appendfsync", "everysec")
     assert machine.cmd("INCR", "n")
     machine.kill9()
     monitor.expect(past, "Down")
@@ -295,7 +296,7 @@ def lost_majority(group, monitor, past):
     group.until("the group is blocked", lambda now: now["state"] == "blocked" and "accept-loss" in remarks(now))
     alerts = ["NoMaster", "NoQuorum", "SyncBlocked", "NotReady", "ReplicaLinkDown", "RouterWithoutMaster"]
     monitor.expect(past, *alerts, silent=["PossibleDataLoss"])
-    group.run("accept-loss")
+    group.run("accept-loss", "--yes")
     monitor.expect(past, "PossibleDataLoss", "SingleCopy", "GroupWarning")
     for machine in lost:
         machine.wipe()

@@ -130,7 +130,7 @@ def test_manifest_and_names(world):
     wait_until(lambda: path.read_text() == (
         'file "my file.aof.2.base.rdb" seq 2 type b\nfile "my file.aof.2.incr.aof" seq 2 type i\n'
     ), "the history is gone")
-    wait_until(lambda: sorted(entry.name for entry in path.parent.iterdir()) == [
+    wait_until(lambda: sorted(entry.name for entry in path.parent.iterdir() if entry.suffix != ".covers") == [
         "my file.aof.2.base.rdb", "my file.aof.2.incr.aof", "my file.aof.manifest"], "the old files are gone")
     node.kill9()
     node.start()

@@ -117,22 +117,6 @@ def test_an_old_file_that_cannot_be_looked_at_is_not_passed_over(world):
     assert "Can't access appendonly.aof" in refused_start(node)[-1]
 
 
-@pytest.mark.redoubt_only
-def test_parts_without_a_manifest_are_kept(world):
-    node = world.server(PRODUCT, "appendonly yes")
-    node.cmd("SET", "a", "1")
-    node.stop()
-    before = sorted(part.read_bytes() for part in parts(node, "base") + parts(node, "incr"))
-    (folder(node) / "appendonly.aof.manifest").unlink()
-    node.start()
-    assert sorted(part.read_bytes() for part in folder(node).glob("*.bak")) == before
-    assert "appendonly.aof.1.incr.aof is not loaded. It is kept as" in node.log()
-    node.kill9()
-    (folder(node) / "appendonly.aof.manifest").unlink()
-    node.start()
-    assert len(list(folder(node).glob("*.base.*.bak"))) == 2
-
-
 @pytest.mark.parametrize("kind", [PRODUCT, "redis"])
 def test_a_start_counts_what_has_come_since_the_base(world, kind):
     """For the next rewrite, and for save points."""

@@ -38,7 +38,7 @@ def test_accepting_a_loss_leaves_the_archived_writes(world):
         machine.kill9()
     mark = survivor.log_mark()
     survivor.start().wait_log("`redoubt group accept-loss`", mark)
-    survivor.group("accept-loss")
+    survivor.group("accept-loss", "--yes")
     archive.wait_current()
     assert "Wrote 2 keys" in dump(archive, *then)
     assert "Wrote 1 key to" in dump(archive)

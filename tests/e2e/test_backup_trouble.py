@@ -121,7 +121,8 @@ def test_a_follower_whose_working_link_is_closed_again_and_again_does_not_back_o
 
 def test_the_point_before_a_possible_loss_stays_until_it_is_confirmed(world):
     archive = Archive(world)
-    group = Group(world, "three", "--backup-to", archive.location, "--backup-keep", "5s").start()
+    options = "--backup-to", archive.location, "--backup-keep", "5s", "--appendfsync", "everysec"
+    group = Group(world, "three", *options).start()
     group.machines[0].cmd("SET", "a", 1)
     archive.wait_current()
     kill_all(group.machines)

@@ -162,7 +162,7 @@ def test_check_config_tells_all_errors_at_once(world):
     part.write_text("# fine\nhz many\n")
     path = world.dir / "bad.conf"
     path.write_text(
-        f"port 99999\nmaxmemroy 1gb\ninclude {part}\nloadmodule /usr/lib/redisearch.so\n\n"
+        f"port 99999\nmaxmemroy 1gb\ninclude {part}\nloadmodule /usr/lib/own.so\n\n"
         "user app on >secret ~* +gett\nrename-command NOSUCH x\nhz 20\n"
     )
     code, text = check_config(path)

@@ -12,7 +12,7 @@ import pytest
 
 from files import check_aof, parts, persistence, wait_persistence
 from harness import PATIENCE, PRODUCT, encode, same_data, wait_until
-from machine import tool
+from machine import preloaded
 from test_cluster import build, key_slot, member, node_id
 from wire import text
 
@@ -22,10 +22,7 @@ pytestmark = pytest.mark.redoubt_only
 @pytest.fixture
 def failing(world, monkeypatch):
     """For the processes that are started within it."""
-    if "libc.so" not in subprocess.run(["ldd", os.environ["REDOUBT_BIN"]], capture_output=True, text=True).stdout:
-        pytest.skip("a static binary ignores LD_PRELOAD")
-    library = world.dir / "fail_once.so"
-    subprocess.run([tool("cc"), "-shared", "-fPIC", "-o", library, Path(__file__).parent / "libs" / "fail_once.c"], check=True)
+    library = preloaded("fail_once", world.dir)
 
     @contextlib.contextmanager
     def within(call, path, skip=0, after=None, hold=None):

@@ -202,7 +202,7 @@ def test_the_only_copy_of_lost_writes_is_kept_on_a_small_disk(world):
         machine.kill9()
     survivor.start()
     wait_finding(group, "blocked", "accept-loss")
-    survivor.group("accept-loss")
+    survivor.group("accept-loss", "--yes")
     other.wipe()
     for machine in master, other:
         machine.start()

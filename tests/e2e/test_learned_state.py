@@ -100,7 +100,7 @@ def test_wait_reports_no_copies_of_a_write_that_an_accepted_loss_has_dropped(wor
         machine.start()
 
     def accept_loss():
-        stale.group("accept-loss", code=None)
+        stale.group("accept-loss", "--yes", code=None)
         return stale.status()["copies"] == 3
 
     wait_until(accept_loss, "the group serves again", SETTLE, 1)

@@ -204,7 +204,7 @@ def test_a_blocked_group_names_the_command_that_ends_it(world):
     assert "--dir" in group("accept-loss", survivor.address, code=1, REDOUBT_PASSWORD=PASSWORD)
     assert "NOPERM" in str(survivor.at(survivor.sentinel_port, "SENTINEL", "FAILOVER", "mymaster", "ACCEPT-LOSS"))
     assert "revoked" in str(survivor.at(survivor.sentinel_port, "SENTINEL", "GROUP", '{"Remove": 1}'))
-    survivor.group("accept-loss")
+    survivor.group("accept-loss", "--yes")
     assert survivor.cmd("GET", "k") == "w"
     for machine in (master, lost):
         machine.wipe()
@@ -225,7 +225,7 @@ def test_a_replica_that_survives_alone_names_the_command_too(world):
     status = survivor.group("status", code=1)
     assert "accept-loss" in status and "group remove" not in status
     assert "accept-loss" in survivor.group("remove", master.address, code=1)
-    survivor.group("accept-loss")
+    survivor.group("accept-loss", "--yes")
     assert survivor.cmd("GET", "k") == "v"
 
 

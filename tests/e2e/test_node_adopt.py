@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from files import refused_start
 from group_shapes import Group
 from harness import PRODUCT, free_port, wait_until
 from node_support import SETTLE, Machine, wait_whole
@@ -67,7 +68,7 @@ def put(folder, files):
 
 
 def visible_to_redis(folder):
-    found = {str(it.relative_to(folder)): it for it in folder.rglob("*") if it.is_file()}
+    found = {str(it.relative_to(folder)): it for it in folder.rglob("*") if it.is_file() and it.suffix != ".covers"}
     return {name: it.read_bytes() for name, it in found.items() if name.startswith(("dump.rdb", "appendonly"))}
 
 
@@ -78,7 +79,7 @@ def visible_to_redis(folder):
         ({"dump.rdb": rdb()[:15]}, "does not load", "dump.rdb"),
         ({"appendonly.aof": SET + TS_ADD}, "does not load", None),
         (aof(SET + b"garbage\r\n" + SET), "does not load", "appendonlydir"),
-        (aof(HUGE) | {"dump.rdb": rdb()}, "too little memory", "."),
+        ({"dump.rdb": rdb()} | aof(HUGE), "too little memory", "."),
         (aof(HUGE), "too little memory", "appendonlydir/appendonly.aof.manifest"),
     ]),
 ])
@@ -178,24 +179,57 @@ def test_a_stock_configuration_starts_and_what_modules_stored_is_named(world, da
     machine = Machine(world, "--expect", 1, "--adopt")
     put(machine.data, {"dump.rdb": data, "redis.conf": STACK.encode()})
     machine.file = [machine.data / "redis.conf"]
+    if named:
+        assert "drop-module-data yes" in machine.start().fails()
+        machine.args += ["--drop-module-data", "yes"]
     wait_whole([machine.start()])
     assert machine.at(machine.port, "GET", "k", login=["app", "word"]) == "value"
-    assert "7 line(s) that load or tune modules are ignored" in machine.log()
+    assert "6 lines for modules are ignored" in machine.log()
     assert machine.at(machine.port, "CONFIG", "GET", "bf-error-rate") == ["bf-error-rate", "0.02"]
     assert "another group" not in machine.group("status")
     notes = [it for it in findings(machine.status()) if it["code"] == "left-behind"]
     assert [(it["level"], named in it["text"]) for it in notes] == [("note", True)] * bool(named)
-    assert ("left behind" in machine.log()) == bool(named)
+    assert ("Only the keys are loaded" in machine.log()) == bool(named)
     original = machine.data / "redoubt-before-node" / "dump.rdb"
     code, output = tool("backup", "restore", original, "--output", world.dir / "out.rdb")
-    assert code == 0 and ("left behind" in output) == bool(named)
+    assert (code != 0, "--drop-module-data" in output) == (bool(named), bool(named))
+    assert tool("backup", "restore", original, "--output", world.dir / "keys.rdb", "--drop-module-data")[0] == 0
+
+
+def test_a_separate_server_drops_search_indexes_only_when_told(world):
+    node = world.server(PRODUCT, start=False)
+    put(node.dir, {"dump.rdb": rdb(keyless("ft_index0", b"products"))})
+    assert "search indexes" in refused_start(node)[-1]
+    node.args = ["--drop-module-data", "yes"]
+    assert node.start().cmd("GET", "k") == "value"
+
+
+@pytest.mark.parametrize("has_taken_over", [False, True])
+def test_adopt_refuses_a_volume_on_which_another_node_may_have_newer_data(world, has_taken_over):
+    machine = Machine(world, "--expect", 1, "--adopt")
+    (machine.data / "node-1").mkdir(parents=True)
+    master = world.server(PRODUCT, f"dir {machine.data}", "save 60 1")
+    follows = f"replicaof {master.ip} {master.port}"
+    replica = world.server(PRODUCT, f"dir {machine.data / 'node-1'}", "save 60 1", follows)
+    master.cmd("SET", "k", "old")
+    assert master.cmd("WAIT", 1, 0) == 1
+    master.stop()
+    if has_taken_over:
+        replica.cmd("REPLICAOF", "NO", "ONE")
+        replica.cmd("SET", "k", "new")
+    replica.stop()
+    if has_taken_over:
+        assert f"add --dir {machine.data / 'node-1'}" in machine.start().fails(1)
+        machine.data /= "node-1"
+    wait_whole([machine.start()])
+    assert machine.cmd("GET", "k") == ("new" if has_taken_over else "old")
 
 
 @FULL
 def test_shards_take_the_newest_file_of_a_directory_and_name_what_is_left(world):
     group = Group(world, "shards")
     holder = group.machines[0]
-    holder.args += ["--from", world.dir / "redis"]
+    holder.args += ["--from", world.dir / "redis", "--drop-module-data", "yes"]
     base = {"appendonlydir/base.rdb": rdb(keyless("ft_index0", b"products"))}
     put(world.dir / "redis", {"dump.rdb": rdb()} | aof(SET) | base)
     group.start()

@@ -31,7 +31,7 @@ def join(machines, **options):
     machines.append(Machine(machines[0].world, **options))
     machines[-1].peers = machines[:1]
     machines[-1].start()
-    return remarks(wait_whole(machines))
+    return remarks(wait_whole(machines, despite="expect-one"))
 
 
 @pytest.mark.parametrize("is_routed", [False, pytest.param(True, marks=[pytest.mark.full, pytest.mark.root])])
@@ -46,12 +46,15 @@ def test_one_machine_grows_to_three_under_load(world, is_routed):
     machines[1].kill9()
     jobs.wait_progress()
     machines[1].start()
-    wait_whole(machines)
+    wait_whole(machines, despite="expect-one")
     assert "remove --expect 1" in join(machines, host=hosts[2])
     assert jobs.finish(first.client()) == list(range(jobs.pushed))
     first.cmd("SET", "k", "v")
     first.kill9()
     assert machines[1].cmd("GET", "k", timeout=SETTLE) == "v"
+    first.args, first.peers = [], machines
+    first.start()
+    wait_whole(machines)
 
 
 @pytest.mark.full
@@ -75,12 +78,12 @@ def test_the_second_machine_can_be_lost_as_master_and_can_be_removed(world):
     join(machines)
     first, second = machines
     first.group("switchover")
-    wait_whole(machines)
+    wait_whole(machines, despite="expect-one")
     first.cmd("SET", "k", "v")
     second.kill9()
     assert first.cmd("APPEND", "k", "w", timeout=SETTLE) == 2
     second.start()
-    wait_whole(machines)
+    wait_whole(machines, despite="expect-one")
     first.group("remove", first.address, code=1)
     first.group("remove", second.address)
     wait_whole([first])
@@ -103,5 +106,5 @@ def test_a_wiped_founder_stops_when_its_survivors_return_and_then_rejoins(world)
     wait_until(lambda: machines[1].status()["master"], "the survivors serve", SETTLE, 0.2)
     first.wipe()
     first.start()
-    wait_whole(machines)
+    wait_whole(machines, despite="expect-one")
     assert first.cmd("GET", "k") == "v"

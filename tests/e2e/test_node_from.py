@@ -1,6 +1,7 @@
 """`redoubt node --from` and `redoubt group cutover`, as docs/guide/moving-in.md describes them."""
 
 import threading
+import time
 
 import pytest
 import redis
@@ -111,7 +112,7 @@ def test_a_cutover_brings_everything_along_and_no_client_notices(world, kind):
     assert other.cmd("FCALL", "one", 0, timeout=SETTLE) == 1 and other.client(db=5).ttl("early") > 0
     assert other.at(other.port, "GET", "count", login=["late", "word"]) == str(counter.count)
     settings = other.client().config_get("maxmemory-policy", "appendfsync")
-    assert settings == {"maxmemory-policy": "volatile-lru", "appendfsync": "everysec"}
+    assert settings == {"maxmemory-policy": "volatile-lru", "appendfsync": "always"}
 
 
 @FULL
@@ -183,10 +184,16 @@ def test_a_source_that_returns_empty_after_the_fence_loses_no_write(world):
     wait_fence(old)
     old.kill9()
     old.start()
-    assert "restart would lift it" in machines[0].group("cutover", "--yes")
+    assert "cannot save the fence" in machines[0].group("cutover", "--yes")
     counter.wait_progress()
-    wait_note(machines[0], "accepts writes again")
+    wait_fence(old)
     assert old.cmd("DBSIZE") == 0
+    # An operator may lift the fence, once every machine has seen it.
+    time.sleep(3)
+    old.cmd("REPLICAOF", "NO", "ONE")
+    wait_note(machines[0], "accepts writes again")
+    time.sleep(2)
+    assert old.role_name() == "master"
 
 
 @FULL

@@ -80,7 +80,7 @@ def test_the_group_goes_on_without_a_dead_source(world, absent):
     write(old, present, "late")
     old.kill9()
     assert "accept-loss" in wait_finding(last, "blocked")["text"]
-    assert ("must be stopped" in last.group("accept-loss")) or not absent
+    assert ("must be stopped" in last.group("accept-loss", "--yes")) or not absent
     assert last.cmd("INCR", "late", timeout=SETTLE) == 2
 
     old.start()
@@ -106,7 +106,7 @@ def test_a_takeover_chooses_the_copy_with_most_writes(world):
     old.kill9()
     for machine in behind:
         wait_finding(machine.start(), "blocked")
-    behind[0].group("accept-loss")
+    behind[0].group("accept-loss", "--yes")
     assert master_of(machines) is best and behind[0].cmd("GET", "late") == "1"
 
 

@@ -103,7 +103,7 @@ def test_a_healthy_group_is_shown_verified_and_switched_over(group):
         not_blocked = f"The group is not blocked: {title(master)} serves as master."
         too_few = f"A group needs at least three machines. Add one before you remove {title(replica)}."
     assert_refused(group, ["remove", replica.address], too_few)
-    assert_refused(group, ["accept-loss"], f"{not_blocked} Nothing was changed.")
+    assert_refused(group, ["accept-loss", "--yes"], f"{not_blocked} Nothing was changed.")
     assert_lines(group.run("confirm-loss"), "There is no possible loss to confirm.")
 
     assert_lines(group.run("switchover", "--to", replica.address), took_over(group, replica))
@@ -253,7 +253,7 @@ def test_a_loss_is_accepted_and_confirmed(group):
 
     # A machine counts its keys about once a second, and the only write came just before the kill.
     wait_until(lambda: "answers, and has 1 key" in decline_at_a_terminal(survivor), "the key is counted")
-    output = group.run("accept-loss")
+    output = group.run("accept-loss", "--yes")
     assert_lines(output, f"{title(survivor)} answers, and has 1 key at offset <n>.", accepted)
     assert_lines(output, f"{title(master)} does not answer, and had <any>, <n> s ago.")
     assert survivor.cmd("GET", "k") == "v"

@@ -97,9 +97,7 @@ def test_a_volume_of_another_user_stops_the_start(image, volume, mode):
 
 
 def test_an_aof_of_another_image_is_not_passed_over(image, volume):
-    for _ in range(2):
-        assert "REDIS_AOF_ENABLED=yes" in image.container({"/data": volume}).fails()
-    assert image.container({"/data": volume}, REDIS_AOF_ENABLED="yes").start().cmd("GET", "old") == b"data"
+    assert image.container({"/data": volume}).start().cmd("GET", "old") == b"data"
 
 
 @pytest.mark.parametrize("variables", [
@@ -120,11 +118,7 @@ def test_extra_flags_do_not_bring_back_an_outdated_aof(image, volume):
     node = image.container({"/data": volume}, REDIS_AOF_ENABLED="no").start()
     node.cmd("SET", "own", "data")
     node.stop()
-    for age, name in enumerate(["redoubt-node", "appendonlydir/appendonly.aof.manifest"]):
-        os.utime(volume / name, (1000 - age, 1000 - age))
     node.environment["REDIS_ARGS"] = "--appendonly yes"
-    assert "seems newer than the AOF" in node.fails()
-    shutil.rmtree(volume / "appendonlydir")
     for _ in range(2):
         assert node.start().cmd("GET", "own") == b"data"
         node.stop()
@@ -149,6 +143,17 @@ def test_mounted_files_and_variables(world, image):
     ).start()
     assert [node.config(name) for name in ("timeout", "maxclients", "loglevel")] == ["700", "80", "warning"]
     assert "unknown command" in node.cmd("FLUSHALL") and "REDIS_DNS_RETRIES" in node.log()
+
+
+def test_the_settings_of_redis_stack(world, image):
+    (world.dir / "stack.conf").write_text("timeout 700\nloadmodule /opt/redis-stack/lib/rejson.so\n")
+    node = image.container(
+        words=["redis-stack-server"], REDISBLOOM_ARGS="INITIAL_SIZE 5000 ERROR_RATE 0.001", REDISEARCH_ARGS="TIMEOUT 5",
+    )
+    shutil.copy(world.dir / "stack.conf", world.dir / node.name / "redis-stack.conf")
+    node.start()
+    assert [node.config(name) for name in ("timeout", "bf-initial-size", "bf-error-rate")] == ["700", "5000", "0.001"]
+    assert "REDISEARCH_ARGS is ignored" in node.log()
 
 
 def test_a_sentinel_keeps_its_state_on_a_bitnami_volume(world, image):

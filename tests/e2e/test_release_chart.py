@@ -24,3 +24,13 @@ def test_the_last_releases_values_give_the_same_manifests(tmp_path, values):
     done = helm("template", "redoubt", "--namespace=shop", copy, *chart(values, "auth.password=x")[1:])
     assert done.returncode == 0, done.stderr
     assert [item for item in yaml.safe_load_all(done.stdout) if item] == render(values, "auth.password=x")
+
+
+@pytest.mark.parametrize("values, policy", [
+    ("topology=sentinel", "always"), ("topology=cluster", "always"), ("node.config.appendfsync=everysec", "everysec"),
+])
+def test_data_nodes_fsync_every_write_unless_told_otherwise(values, policy):
+    found = {(it["kind"], it["metadata"]["name"]): it for it in render(values, "auth.password=x")}
+    nodes = found["StatefulSet", "redoubt-node"]
+    variables = nodes["spec"]["template"]["spec"]["containers"][0]["env"]
+    assert {"name": "REDOUBT_APPENDFSYNC", "value": policy} in variables

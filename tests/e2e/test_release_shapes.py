@@ -43,7 +43,7 @@ def test_a_group_of_one_resumes_and_grows(world, stored):
         assert_kept(first, facts)
     second = Machine(world)
     second.peers = [first]
-    wait_whole([first, second.start()])
+    wait_whole([first, second.start()], despite="expect-one")
     first.group("verify")
 
 

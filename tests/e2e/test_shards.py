@@ -147,7 +147,7 @@ def test_only_the_operator_gives_up_a_shard(world):
     for machine in second[:2]:
         machine.kill9()
     shards.until("the shard is blocked", lambda now: "accept-loss" in remarks(now))
-    shards.group("accept-loss")
+    shards.group("accept-loss", "--yes")
     assert shards.client(kept).incr("k") == 3
     assert "no longer warns" in shards.group("confirm-loss")
 

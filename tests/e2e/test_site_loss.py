@@ -25,14 +25,17 @@ class Site:
         self.shells = [Shell(world, world.dir / f"{name}-{number}") for number in range(3)]
         addresses = {f"10.1.0.{number}": shell.ip for number, shell in enumerate(self.shells, 1)}
         steps = blocks("docs/guide/site-loss.md", "Recover", **addresses, **{"\n   ": "\n"})
-        self.list, self.node, self.status, self.restore = (step.body for step in steps)
+        self.list, self.node, founding, self.restore = (step.body for step in steps)
+        self.start_empty, self.status = founding.strip().splitlines()
         self.shell = self.shells[0]
         for shell in self.shells:
             shell.environment |= variables
 
-    def start(self):
+    def start(self, has_backup=False):
         for shell in self.shells:
             shell.start(self.node)
+        if has_backup:
+            wait_output(self.shell, self.start_empty, "have founded an empty group")
         wait_output(self.shell, self.status, WHOLE)
         return self.connect()
 
@@ -76,7 +79,7 @@ def test_a_new_site_has_all_but_the_last_seconds(world):
     proxy.refuse = False
 
     assert "Newest:" in new.shell.run(new.list)
-    new.start()
+    new.start(has_backup=True)
     formed_at = time.monotonic()
     new.shell.run(new.restore)
     restored_at, client = time.monotonic(), new.connect("shop", "its-secret")

@@ -122,9 +122,9 @@ REDOUBT_HTTP_TLS: true
 {{- /* Where Kubernetes does not copy this label from the host, it is empty. */}}
 - name: REDOUBT_AVAILABILITY_ZONE
   valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+{{- end }}
 - name: REDOUBT_PHYSICAL_HOST
   valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-{{- end }}
 {{- else }}
 {{- $variables = include "redoubt.variables" . | fromYaml }}
 {{- end }}
@@ -140,6 +140,10 @@ REDOUBT_HTTP_TLS: true
 {{- else }}
 {{- $_ := set $variables $name (kindIs "string" $value | ternary (toString $value | replace "$" "$$") $value) }}
 {{- end }}
+{{- end }}
+{{- /* Pods may share a host, and so lose their power together. A machine has this default itself. */}}
+{{- if and (eq $component "node") (not (include "redoubt.isMachine" .)) (not (hasKey $variables "REDOUBT_APPENDFSYNC")) }}
+{{- $_ := set $variables "REDOUBT_APPENDFSYNC" "always" }}
 {{- end }}
 {{- range $name, $value := $variables }}
 - name: {{ $name }}

@@ -174,6 +174,9 @@ struct RestoreArgs {
     /// Restore even if the data seems not to fit
     #[arg(long, conflicts_with = "output")]
     skip_memory_check: bool,
+    /// Restore the keys of a file that also has data of a module, such as search indexes
+    #[arg(long)]
+    drop_module_data: bool,
     /// The target's routers will pin database 0 [default: as its keys or running routers show]
     #[arg(long, conflicts_with = "output")]
     pin_database_0: bool,
@@ -370,6 +373,7 @@ fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {
         mode: Mode::new(args.replace, args.merge),
         with_settings: args.with_settings,
         checks_memory: !args.skip_memory_check,
+        drops_module_data: args.drop_module_data,
         pins_database_0: args.pin_database_0,
         is_confirmed: args.yes,
         skipped: args.skipped,
@@ -412,4 +416,17 @@ pub fn check_follow(options: &[String]) -> Result<(), String> {
     let Command::Follow(args) = parsed.command else { unreachable!("the first word is `follow`") };
     let key = args.key_file.as_deref().map(Key::read).transpose();
     key.map(drop).map_err(|why| format!("{why:#}"))
+}
+
+/// Whether the location of `--to` holds a backup. It changes nothing there.
+pub fn holds_backup(location: &str) -> Result<bool, String> {
+    let look = || {
+        let location: Location = location.parse().map_err(|why| anyhow!("{why}"))?;
+        if matches!(&location, Location::Directory(path) if !path.try_exists()?) {
+            return Ok(false);
+        }
+        let archive = Archive { store: store::open(&location, false)?, key: None };
+        anyhow::Ok(!archive.generations(0)?.is_empty())
+    };
+    look().map_err(|error| format!("{error:#}"))
 }

@@ -43,8 +43,8 @@ pub struct Extras {
     pub settings: Option<Vec<u8>>,
     /// By database and hash of the key: how many more RPUSH than LPUSH the log has.
     pub pushes: HashMap<(usize, u64), i64>,
-    /// See [`RdbReader::left_behind`].
-    pub left_behind: Option<String>,
+    /// See [`RdbReader::module_data`].
+    pub module_data: Option<String>,
     /// When the RDB was written, rounded down to a second.
     pub saved_at: Option<i64>,
 }
@@ -217,7 +217,7 @@ impl Dataset {
                 _ => {}
             }
         }
-        self.extras.left_behind = reader.left_behind();
+        self.extras.module_data = reader.module_data();
         Ok(reader)
     }
 

@@ -26,7 +26,7 @@ mod store;
 mod time;
 
 pub use archive::Key;
-pub use cli::{MachineLogin, check_follow, command, main};
+pub use cli::{MachineLogin, check_follow, command, holds_backup, main};
 pub use follow::{FollowOptions, Follower, Phase, Status};
 pub use servers::{Access, Servers};
 pub use store::{Listed, Location, Store, Upload};

@@ -27,6 +27,8 @@ const TOGETHER_MS: u64 = 500;
 pub(crate) struct Health {
     /// Why it cannot serve, and since when.
     trouble: Option<(&'static str, MonoMs)>,
+    /// When it last could not.
+    troubled_at: Option<MonoMs>,
     /// The report that the voters last heard.
     told: Report,
 }
@@ -50,6 +52,14 @@ impl Cluster {
     pub fn set_trouble(&mut self, now: crate::Now, cause: Option<&'static str>) {
         let since = self.health.trouble.map_or(now.mono, |(_, since)| since);
         self.health.trouble = cause.map(|cause| (cause, since));
+        self.health.troubled_at = cause.map(|_| now.mono).or(self.health.troubled_at);
+    }
+
+    /// Whether this node cannot serve, or has only just recovered. If it shares the cause with its master, as a stalled disk, the
+    /// master is about to recover too.
+    pub(crate) fn is_lately_troubled(&self) -> bool {
+        self.health.trouble.is_some()
+            || self.health.troubled_at.is_some_and(|at| self.now.mono.since(at) < TOGETHER_MS)
     }
 
     fn my_master(&self) -> Option<&Node> {
@@ -208,7 +218,7 @@ impl Cluster {
         }
         if !master.failed() {
             return match self.master_cannot_serve() {
-                true => self.health.trouble.map(|_| "this replica cannot serve either"),
+                true => self.is_lately_troubled().then_some("this replica cannot serve either"),
                 false => {
                     Some("waiting for a majority of masters to agree that the master has failed")
                 }

@@ -169,7 +169,7 @@ impl Cluster {
             node if self.is_silent(node) && node.failed() => MasterHealth::Failed,
             node if self.is_silent(node) && node.doubtful() => MasterHealth::Silent,
             node if node.report.is_some_and(|report| report.unable)
-                && !self.own_report().unable =>
+                && !self.is_lately_troubled() =>
             {
                 MasterHealth::Failed
             }

@@ -6,6 +6,7 @@
 //!
 //! Source: redis 7.0 `config.c:configGetCommand`, `configSetCommand`.
 
+use crate::AofChoice;
 use crate::directives::{Config, DIRECTIVES, Directive, Mutability};
 use crate::text::lossy;
 use crate::value::Origin;
@@ -131,6 +132,10 @@ impl Config {
             };
             row.set(&mut config, &words, Origin::Command)
                 .map_err(|reason| SetError::failed(name, &reason))?;
+            if row.name == "appendonly" {
+                config.aof_choice =
+                    if config.appendonly { AofChoice::Configured } else { AofChoice::Declined };
+            }
             let (old, new) = (row.show(self), row.show(&config));
             // A name and its alias may both be given; the later one stands.
             changes.retain(|change: &Change| change.directive.name != row.name);

@@ -315,12 +315,14 @@ macro_rules! directives {
                 #[doc = concat!("`", $name, "`: ", $doc)]
                 pub $field: $ty,
             )*)*
+            /// Where the value of `appendonly` comes from. It is no directive.
+            pub aof_choice: crate::AofChoice,
         }
 
         impl Config {
             /// Every field empty, to be filled with the defaults.
             fn blank() -> Config {
-                Config { $($($field: Default::default(),)*)* }
+                Config { $($($field: Default::default(),)*)* aof_choice: Default::default() }
             }
         }
 
@@ -475,6 +477,7 @@ directives! {
         rdbcompression: bool = "rdbcompression", BOOL, "yes", Runtime, 0, "Compress strings in RDB files.";
         rdbchecksum: bool = "rdbchecksum", BOOL, "yes", AtStart, 0, "Checksum at the end of RDB files.";
         dbfilename: Text = "dbfilename", checked(checks::dbfilename), "dump.rdb", Protected, 0, "Name of the RDB file in `dir`.";
+        drop_module_data: bool = "drop-module-data", BOOL, "no", Runtime, 0, "Load an RDB that has data of a module outside the keys, such as search indexes, and drop that data; `no` refuses such a file or full sync (Redoubt only).";
         rdb_del_sync_files: bool = "rdb-del-sync-files", BOOL, "no", Runtime, 0, "Remove RDB files that only replication needed.";
         rdb_save_incremental_fsync: bool = "rdb-save-incremental-fsync", BOOL, "yes", Runtime, 0, "Sync while saving, not only at the end.";
         rdb_key_save_delay: i32 = "rdb-key-save-delay", int(i32::MIN as i64, INT), "0", Runtime, HIDDEN, "Microseconds to wait after each saved key (tests).";
@@ -482,7 +485,7 @@ directives! {
         loading_process_events_interval_bytes: u32 = "loading-process-events-interval-bytes", int(1024, INT), "2097152", Runtime, HIDDEN | NO_EFFECT, "How often loading lets clients be served.";
     }
     "Append-only file" {
-        appendonly: bool = "appendonly", BOOL, "no", Runtime, DENY_LOADING, "Log every write to the append-only file.";
+        appendonly: bool = "appendonly", BOOL, "no", Runtime, DENY_LOADING, "Log every write to the append-only file. If it is not set, a server that is no cache and has the default `save` and `dbfilename` turns it on (see persistence.md).";
         appendfilename: Text = "appendfilename", checked(checks::appendfilename), "appendonly.aof", AtStart, 0, "Base name of the append-only files.";
         appenddirname: Text = "appenddirname", checked(checks::appenddirname), "appendonlydir", AtStart, 0, "Directory of the append-only files in `dir`.";
         appendfsync: AppendFsync = "appendfsync", CHOICE, "everysec", Runtime, 0, "When to fsync the AOF.";

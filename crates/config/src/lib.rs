@@ -10,6 +10,7 @@ mod command_line;
 mod directives;
 mod load;
 mod memory;
+mod persistence;
 mod reference;
 mod rewrite;
 mod shared;
@@ -28,6 +29,7 @@ pub use load::{
     nearest_name, nearest_of, refuse_module, refuse_module_setting,
 };
 pub use memory::{Databases, Maxmemory};
+pub use persistence::AofChoice;
 pub use reference::reference_page;
 pub use rewrite::{NO_CONFIG_FILE, REWRITE_MARKER, Rewrite};
 pub use shared::OPEN_BUS;

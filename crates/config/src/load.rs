@@ -168,7 +168,7 @@ pub struct Loaded {
     /// `rename-command NAME NEW` lines, in order. The reasons for a wrong one are
     /// [`NO_SUCH_COMMAND`] and [`COMMAND_EXISTS`].
     pub renames: Vec<SourceLine>,
-    /// `loadmodule …` lines; see [`refuse_module`].
+    /// `loadmodule …` lines, except those of modules that ship with Redis or Valkey; see [`refuse_module`].
     pub modules: Vec<SourceLine>,
     /// `module.setting value` lines.
     pub module_settings: Vec<SourceLine>,
@@ -237,6 +237,7 @@ pub struct Loader {
     given: BTreeSet<Vec<u8>>,
     /// What is wrong so far, if reading goes on after it.
     problems: Option<Vec<Problem>>,
+    ignored_module_lines: usize,
 }
 
 impl Loader {
@@ -256,6 +257,7 @@ impl Loader {
             taken: BTreeSet::new(),
             given: BTreeSet::new(),
             problems: None,
+            ignored_module_lines: 0,
         }
     }
 
@@ -329,7 +331,7 @@ impl Loader {
                 self.check_user(&line)?;
                 self.loaded.users.push(line);
             }
-            ("loadmodule", 2..) => self.loaded.modules.push(line),
+            ("loadmodule", 2..) => self.load_module(line)?,
             ("sentinel", 1) => {}
             ("sentinel", _) if !self.sentinel_mode => {
                 return Err(line.error("sentinel directive while not in sentinel mode"));
@@ -341,14 +343,50 @@ impl Loader {
             (setting, 1) if setting.contains('.') => {
                 return Err(line.error("Module config specified without value"));
             }
-            (setting, _)
-                if setting.contains('.') || stdx::modules::is_setting(setting.as_bytes()) =>
-            {
-                self.loaded.module_settings.push(line)
+            (setting, _) if stdx::modules::is_setting(setting.as_bytes()) => {
+                self.ignored_module_lines += 1;
             }
+            (setting, _) if setting.contains('.') => self.loaded.module_settings.push(line),
             _ => return Err(line.error(BAD_DIRECTIVE)),
         }
         Ok(())
+    }
+
+    /// A line for a module that ships with Redis or Valkey does not show that the module is used. Those for JSON and Bloom filters
+    /// ask for what is built in.
+    fn load_module(&mut self, line: SourceLine) -> Result<(), LoadError> {
+        let (path, args) = (&line.words[1], &line.words[2..]);
+        match stdx::modules::name_of_library(path) {
+            None => self.loaded.modules.push(line),
+            Some(name) if stdx::modules::is_replaced(name) => {
+                for pair in args.chunks(2) {
+                    let directive = stdx::modules::directive_for(&pair[0]);
+                    match directive.and_then(|it| Directive::find(it.as_bytes())) {
+                        Some(row) => {
+                            let words = [&[row.name.into()], &pair[1..]].concat();
+                            self.directive(row, SourceLine { words, ..line.clone() })?;
+                        }
+                        None => self.loaded.warnings.push(format!(
+                            "The module argument {} has no effect in Redoubt.",
+                            pair[0].escape_ascii()
+                        )),
+                    }
+                }
+            }
+            Some(_) => self.ignored_module_lines += 1,
+        }
+        Ok(())
+    }
+
+    fn warn_about_modules(&mut self) {
+        let count = self.ignored_module_lines;
+        self.loaded.warnings.extend((count > 0).then(|| {
+            format!(
+                "{} for modules {} ignored: Redoubt has only JSON and Bloom filters, which are built in.",
+                stdx::plural(count, "line"),
+                if count == 1 { "is" } else { "are" }
+            )
+        }));
     }
 
     /// Warns about an accepted line. Only the directive's name is shown, never a value.
@@ -439,7 +477,8 @@ impl Loader {
     }
 
     /// Ends reading and checks what holds between directives.
-    pub fn finish(self) -> Result<Loaded, LoadError> {
+    pub fn finish(mut self) -> Result<Loaded, LoadError> {
+        self.warn_about_modules();
         self.between().map_or(Ok(self.loaded), Err)
     }
 
@@ -454,6 +493,7 @@ impl Loader {
 
     /// Ends reading of a [`Loader::collecting`]: what could be read, and everything that is wrong.
     pub fn check(mut self) -> (Loaded, Vec<Problem>) {
+        self.warn_about_modules();
         let between = self.between().map(|error| Problem { via: Vec::new(), error });
         let mut problems = self.problems.take().unwrap_or_default();
         problems.extend(between);

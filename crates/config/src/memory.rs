@@ -69,20 +69,6 @@ impl Databases {
     }
 }
 
-impl Config {
-    /// Whether this server is a cache: it keeps no AOF, and either saves nothing or may evict any key of any database.
-    pub fn is_cache(&self) -> bool {
-        use crate::MaxmemoryPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
-        let evicts_any_key = self.maxmemory != Maxmemory::default()
-            && matches!(
-                self.maxmemory_policy,
-                AllkeysLru | AllkeysLfu | AllkeysLrm | AllkeysRandom
-            )
-            && self.eviction_databases.listed().is_none();
-        !self.appendonly && (self.save.is_empty() || evicts_any_key)
-    }
-}
-
 /// Refuses a database that does not exist, because the cache would then never be evicted. In a cluster the numbers are the router's.
 pub(crate) fn check_eviction_databases(config: &Config) -> Result<(), String> {
     match config.eviction_databases.listed().and_then(<[u32]>::last) {

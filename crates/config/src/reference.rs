@@ -58,7 +58,7 @@ const REFUSED: &str = "\
 | `rename-command NAME NEW` | renames the command; an empty name disables it |\n\
 | `user NAME RULE ...` | a user of the access control list |\n\
 | `sentinel ...` | for sentinels only; see below |\n\
-| `loadmodule FILE`, `module.setting VALUE` | refused: modules are not supported |\n\
+| `loadmodule FILE`, `module.setting VALUE` | accepted for JSON and Bloom filters, ignored for other stock modules, otherwise refused |\n\
 \nAny other line is refused with Redis's error text and a spelling suggestion. \
 `redoubt check-config FILE` reports every error with its line number; its exit status is 0 if there is none, \
 1 if there are some, 2 if the file can't be read.\n";

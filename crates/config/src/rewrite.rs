@@ -168,7 +168,11 @@ impl Config {
             // `dir` has no default that a file could rely on: it is where the server stands.
             let always = row.name == "dir" && !self.dir.is_empty();
             for (line, changed) in (row.get)(self).lines(row, (row.get)(&defaults)) {
-                rewrite.put(row.name, line, changed || always);
+                let is_needed = match row.name {
+                    "appendonly" => self.needs_appendonly_line(),
+                    _ => changed || always,
+                };
+                rewrite.put(row.name, line, is_needed);
             }
         }
     }

@@ -7,11 +7,12 @@ use crate::directives::{Config, Directive, Mutability};
 
 const SHARED_GROUPS: [&str; 5] =
     ["Memory", "Snapshots", "Append-only file", "Encodings", "Watching"];
-const LOCAL_IN_SHARED_GROUPS: [&str; 9] = [
+const LOCAL_IN_SHARED_GROUPS: [&str; 10] = [
     "aof-disable-auto-gc",
     "aof-load-truncated",
     "aof-load-unsupported",
     "appendonly",
+    "drop-module-data",
     "jemalloc-bg-thread",
     "key-load-delay",
     "rdb-del-sync-files",

@@ -97,6 +97,7 @@ fn names_defaults_and_mutability() {
         "commandlog-large-request-max-len",
         "commandlog-reply-larger-than",
         "commandlog-request-larger-than",
+        "drop-module-data",
         "empty-master-guard",
         "eviction-databases",
         "extra-ports",
@@ -539,7 +540,7 @@ fn every_listed_value_can_be_set_again() {
         for name in row.names() {
             let value = text(&row.show(&config));
             let after = set(&config, &[name, &value]).unwrap_or_else(|e| panic!("{name}: {e}"));
-            assert!(after == config, "{name}");
+            assert!(Config { aof_choice: config.aof_choice, ..after } == config, "{name}");
         }
     }
 }
@@ -761,6 +762,8 @@ proptest! {
         let again = load(&file, false);
         prop_assert!(again.is_ok(), "{}", text(&file));
         let again = again.unwrap();
+        // A file does not tell whether CONFIG SET has given the value of `appendonly`.
+        let config = Config { aof_choice: again.config.aof_choice, ..config };
         prop_assert!(again.config == config, "{}\n{:?}\n{:?}", text(&file), again.config, config);
         prop_assert_eq!(again.renames.len(), loaded.renames.len());
         prop_assert_eq!(again.users.len(), loaded.users.len());

@@ -9,6 +9,7 @@
 //! Invariant: **it publishes no promise and no roster that is not on disk,** and starts no member's role before its roster is.
 
 mod action;
+mod clock_start;
 mod clock_step;
 mod isolation;
 mod logging;
@@ -22,6 +23,7 @@ mod upkeep;
 mod users;
 
 pub use action::{Action, At, ClusterAction, Command, Level, Logins, Publication, SentinelAction};
+pub use clock_start::ClockStart;
 pub use clock_step::{ClockChoice, ClockStep};
 pub use readings::{Monitored, Options, Readings, Standing};
 pub use reload::reload_objection;
@@ -148,7 +150,9 @@ impl Controller {
     pub fn note_taken(&mut self, now: MonoMs, action: Action) {
         match action {
             Action::Sentinel(SentinelAction::HandOver)
-            | Action::Cluster(ClusterAction::TakeOver) => self.response.note_handover(now),
+            | Action::Cluster(ClusterAction::TakeOver | ClusterAction::Relieve) => {
+                self.response.note_handover(now)
+            }
             Action::Cluster(ClusterAction::Take(step)) => self.steps.note_taken(now, step),
             _ => {}
         }

@@ -9,6 +9,7 @@
 //! [`Formation::card`] to nobody before [`Formation::saved`] is on disk.
 
 mod alone;
+mod archive;
 mod copies;
 mod founding;
 mod joining;
@@ -23,6 +24,7 @@ use crate::wire::{
     Card, Found, Health, Holding, Id, Inherited, MACHINES_MIN, Machine, OLDER_RELEASE, Offer,
     Request, Roster, Saved, Sharding, sentinel_id, show_id,
 };
+pub use archive::Archive;
 pub use source::{Need, SourceKind, different_sources};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -53,6 +55,8 @@ pub struct Settings {
     pub source: Option<SourceKind>,
     /// The source is the directory itself, because of `adopt`.
     pub is_adopting: bool,
+    /// What `backup-to` holds, as far as that is known.
+    pub archive: Archive,
 }
 
 /// A group whose sentinels are not machines.
@@ -106,6 +110,8 @@ pub enum Input {
     MemberRefused,
     /// See [`Need`].
     Found(Found),
+    /// See [`Settings::archive`].
+    Archive(Archive),
     /// The file of `--from` is loaded.
     Loaded,
 }
@@ -156,6 +162,8 @@ pub struct Formation {
     need: Need,
     found: Found,
     is_loaded: bool,
+    /// See [`Offer::starts_empty`].
+    starts_empty: bool,
 }
 
 impl Formation {
@@ -201,6 +209,7 @@ impl Formation {
             newcomer: None,
             need: Need::Nothing,
             is_loaded: false,
+            starts_empty: false,
         };
         formation.show_secrets();
         formation.update_contacts();
@@ -238,6 +247,7 @@ impl Formation {
             sharding: self.settings.sharding.clone(),
             found: self.found.clone(),
             is_alone: self.settings.expect == Some(1),
+            starts_empty: self.starts_empty,
         };
         let mut card = Card {
             me: self.me.clone(),
@@ -344,6 +354,8 @@ impl Formation {
             Input::MemberRefused => self.member_refused_at = Some(now),
             Input::Found(found) => self.found = found,
             Input::Loaded => self.is_loaded = true,
+            Input::Archive(found) => self.settings.archive = found,
+            Input::Request(Request::StartEmpty) => self.starts_empty = true,
             Input::Request(Request::ShardExchange(_) | Request::Order(_)) => {}
             Input::Request(Request::Amend(change)) => self.amend(&change),
             Input::Request(Request::Remove(id)) => {

@@ -42,15 +42,13 @@ pub enum Call {
     Data(Vec<String>),
 }
 
-/// What the operator must agree to.
+/// What the operator must agree to. A script does so with `--yes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The lines to show.
     pub lines: Vec<String>,
     /// They are a part of the command's output, and no diagnostics.
     pub is_output: bool,
-    /// A script must agree too, with `--yes`.
-    pub needs_yes: bool,
 }
 
 /// What a resize still has to move.

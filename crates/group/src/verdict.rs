@@ -8,6 +8,7 @@
 
 mod blocked;
 mod data;
+mod disks;
 mod machine;
 mod notes;
 mod placement;
@@ -20,6 +21,7 @@ mod tests;
 pub use blocked::{why_blocked, why_set_is_blocked};
 pub use data::restore_advice;
 pub use data::{describe_backup_gaps, difference_remedy};
+pub use disks::has_slow_disk;
 pub(crate) use machine::CLOCK_SECS;
 pub use machine::{is_impaired, with_disk_error};
 pub use notes::old_secrets;
@@ -53,6 +55,7 @@ pub fn judge(view: &View) -> Status {
             is_sound.then(|| redundancy::single_point_of_failure(set)).flatten(),
             redundancy::limits(set),
             data::difference(set),
+            disks::shared_host(set),
             placement::zones(set),
             placement::large_database(set),
             placement::unbalanced(set),

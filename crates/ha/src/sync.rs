@@ -132,6 +132,8 @@ pub(crate) struct SyncSide {
     awaits_seat: AtomicBool,
     is_machine: AtomicBool,
     is_impaired: AtomicBool,
+    has_slow_disk: AtomicBool,
+    awaits_clock: AtomicBool,
     drops_limping: AtomicBool,
     voter_count: AtomicUsize,
     mandate: Mutex<membership::Mandate>,
@@ -279,6 +281,20 @@ impl Ha<'_> {
     /// An impaired node becomes master only if no other member does.
     pub fn set_impaired(&self, is_impaired: bool) {
         if self.sync.is_impaired.swap(is_impaired, SeqCst) != is_impaired {
+            self.wake_sync();
+        }
+    }
+
+    /// A master treats a replica with a slow disk as one that limps.
+    pub fn set_slow_disk(&self, is_slow: bool) {
+        if self.sync.has_slow_disk.swap(is_slow, SeqCst) != is_slow {
+            self.wake_sync();
+        }
+    }
+
+    /// See [`membership::Facts::awaits_clock`].
+    pub fn set_awaits_clock(&self, awaits: bool) {
+        if self.sync.awaits_clock.swap(awaits, SeqCst) != awaits {
             self.wake_sync();
         }
     }

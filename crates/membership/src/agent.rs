@@ -43,6 +43,10 @@ pub struct Facts {
     pub may_lead: bool,
     /// See [`Summary::is_impaired`].
     pub is_impaired: bool,
+    /// Its disk is much slower than the other nodes'.
+    pub has_slow_disk: bool,
+    /// Its clock is not compared with the other nodes' yet. It puts an election off, for a limited time.
+    pub awaits_clock: bool,
     /// It has neither save points nor an AOF.
     pub is_volatile: bool,
     /// Its state file does not yet tell who it is, or whether its AOF is complete.
@@ -386,7 +390,7 @@ impl Agent {
                 .then(|| proposer.journal().clone()),
             may_lead: facts.may_lead,
             is_impaired: facts.is_impaired,
-            keeps_stalling: self.stalls.is_limping,
+            keeps_stalling: self.stalls.is_limping || facts.has_slow_disk,
             is_volatile: facts.is_volatile,
             cannot_save: facts.disk_error.is_some(),
             needs_successor: self.needs_successor(),

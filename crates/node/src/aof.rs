@@ -3,6 +3,7 @@
 //! The server writes the file from [`replication::Log::take_file`], on the AOF thread or on workers that have replies to
 //! send. It reports positions to [`replication::commit`] and everything else here.
 
+use crate::aof_times::FsyncHistory;
 use crate::{Node, SyncGroup, lock};
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
@@ -51,6 +52,7 @@ pub struct Aof {
     seen_offset: AtomicU64,
     parked: AtomicBool,
     group: SyncGroup,
+    fsyncs: Mutex<FsyncHistory>,
     current_size: AtomicU64,
     base_size: AtomicU64,
     /// Its size plus the free disk space; 0 outside a machine.
@@ -65,6 +67,12 @@ impl Aof {
     /// Whether it is in use.
     pub fn state(&self) -> AofState {
         [AofState::Off, AofState::On, AofState::WaitRewrite][usize::from(self.state.load(Acquire))]
+    }
+
+    /// Whether its first base is being written. After a failure, writes are refused instead of held.
+    #[inline]
+    pub fn awaits_base(&self) -> bool {
+        self.state() == AofState::WaitRewrite && !self.has_error.load(Acquire)
     }
 
     /// The operating system's error for which writes are refused, if any.
@@ -248,11 +256,38 @@ impl Node {
     /// Changes the AOF's state. Turning it off fails the WAITAOF calls that wait for it.
     pub fn set_aof_state(&self, state: AofState) {
         self.commit().set_aof_complete(state == AofState::On);
-        self.aof.state.store(state as u8, Release);
+        let before = self.aof.state.swap(state as u8, AcqRel);
         self.log.set_file_whole(state == AofState::On);
+        if before == AofState::WaitRewrite as u8 && state == AofState::Off {
+            self.resume_held();
+        }
         if state == AofState::Off {
             self.open_gate();
         }
+    }
+
+    /// Runs an fsync for which replies wait. Its time counts from `began_us`, when the write before it began, since either may
+    /// stall. Beside this node's own snapshot, that time says little about the disk.
+    pub fn timed_fsync<T>(&self, began_us: u64, fsync: impl FnOnce() -> T) -> T {
+        let result = self.aof.while_syncing(|| self.timed(&["aof-fsync-always"], fsync));
+        if !self.aof.is_rewriting()
+            && !self.persistence().is_saving()
+            && !self.persistence().is_transferring()
+        {
+            let now = self.host().mono_us();
+            lock(&self.aof.fsyncs).note(now, now - began_us);
+        }
+        result
+    }
+
+    /// The usual, the frequent and the rare time of those fsyncs lately, in microseconds.
+    pub fn fsync_times(&self) -> Option<[u64; 3]> {
+        lock(&self.aof.fsyncs).times(self.host().mono_us())
+    }
+
+    /// Has the workers admit held requests again.
+    pub fn resume_held(&self) {
+        self.tell_workers(|| crate::Message::Resume);
     }
 
     /// Records that writing fails, or works again (`None`). True if that is a change.

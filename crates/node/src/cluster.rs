@@ -276,7 +276,7 @@ impl Node {
             self.repl().link().cluster_facts(self.now().mono(), repl_offset, followed, paused);
         let config = &self.settings().config;
         let has_aof =
-            config.appendonly && config.replication_mode != config::ReplicationMode::Async;
+            config.was_told_aof() && config.replication_mode != config::ReplicationMode::Async;
         Facts { has_aof, ..facts }
     }
 

@@ -59,6 +59,8 @@ pub enum HoldReason {
     Takeover,
     /// A load has just begun and may end soon.
     Loading,
+    /// Under `appendfsync always`, the AOF that must hold the write has no base yet.
+    AofBase,
     /// Its slot is being handed over.
     SlotMigration,
     /// MIGRATE is moving one of its keys.

@@ -522,8 +522,8 @@ impl Node {
         let state = &self.persistence;
         // These would have to be waited for; a BGSAVE gives up. What can't be done now the cron does.
         let is_taken = self.aof.is_rewriting() || state.is_transferring();
-        if !is_taken {
-            let _ = self.data_host().save();
+        if is_taken || self.data_host().save().is_err() {
+            self.data_host().save_without_keys();
         }
     }
 

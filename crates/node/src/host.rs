@@ -118,6 +118,8 @@ impl<T: StorageHost + StateHost + PeerHost + DebugHost + Send + Sync> DataHost f
 pub trait StorageHost {
     /// Writes a snapshot and returns when it is in its file (SAVE). Called without locks.
     fn save(&self) -> Result<(), String>;
+    /// Replaces the RDB by one without keys, after a FLUSHALL whose own save has to wait. Called without locks.
+    fn save_without_keys(&self);
     /// Starts a snapshot in the background.
     fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String>;
     /// Starts a rewrite of the AOF; with `in_exec` it may only be scheduled.

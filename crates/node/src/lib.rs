@@ -9,6 +9,7 @@
 mod access;
 mod aof;
 mod aof_group;
+mod aof_times;
 mod apply;
 mod backup;
 mod bgsave;

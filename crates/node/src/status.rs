@@ -282,6 +282,9 @@ fn append_only_fields(src: &Source<'_>, out: &mut Fields, now: i64) {
         out.add("aof_pending_bio_fsync", aof.is_syncing());
         out.add("aof_delayed_fsync", aof.stall_count());
     }
+    if src.config.aof_choice == config::AofChoice::Implied {
+        out.add("aof_is_default", true);
+    }
 }
 
 /// Source: redis 7.0 `server.c:genRedisInfoString` (loading).

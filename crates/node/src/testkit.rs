@@ -121,6 +121,9 @@ impl StorageHost for FakeHost {
         self.note("save".into());
         Ok(())
     }
+    fn save_without_keys(&self) {
+        self.note("save without keys".into());
+    }
     fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String> {
         self.note(format!("bgsave schedule={schedule}"));
         Ok(crate::Bgsave::Started)

@@ -3,16 +3,26 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+const V1_LIMIT: &str = "memory.limit_in_bytes";
+
 static FILES: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
     let read =
         |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
     limit_files(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
 });
 
-/// The lowest memory limit of the process's cgroup and of the ancestors that it can see, as it is now.
+/// The lowest memory limit of the process's cgroup and of its ancestors, as it is now.
 pub fn memory_limit() -> Option<u64> {
     if_simulated!(None);
-    FILES.iter().filter_map(|path| read_limit(path)).min()
+    let above = FILES.iter().find(|path| path.ends_with(V1_LIMIT)).and_then(|path| {
+        hierarchical_limit(&std::fs::read_to_string(path.with_file_name("memory.stat")).ok()?)
+    });
+    FILES.iter().filter_map(|path| read_limit(path)).chain(above).min()
+}
+
+/// cgroup v1 also tells the lowest limit of the ancestors that a container cannot see.
+fn hierarchical_limit(stat: &str) -> Option<u64> {
+    parse_limit(stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?)
 }
 
 /// The same for `memory.high` of cgroup v2, above which the kernel throttles the process.
@@ -42,9 +52,7 @@ pub fn limit_files(cgroups: &str, mounts: &str) -> Vec<PathBuf> {
         let mut place = place.split(' ').skip(3).map(unescape);
         let (root, mount_point) = (place.next()?, PathBuf::from(place.next()?));
         let (group, name) = match kind.split(' ').collect::<Vec<_>>()[..] {
-            ["cgroup", _, options] if has_memory(options) => {
-                (group(&has_memory)?, "memory.limit_in_bytes")
-            }
+            ["cgroup", _, options] if has_memory(options) => (group(&has_memory)?, V1_LIMIT),
             ["cgroup2", ..] => (group(&str::is_empty)?, "memory.max"),
             _ => return None,
         };
@@ -93,6 +101,13 @@ mod tests {
         assert_eq!((all.len(), &*all[0]), (3, "memory/docker/a b/memory.limit_in_bytes"));
         assert_eq!(files(cgroups, &V1.replace("ROOT", "/elsewhere")), [""; 0]);
         assert_eq!(files("", V1), [""; 0]);
+    }
+
+    #[test]
+    fn version_1_tells_the_limit_of_hidden_ancestors() {
+        let stat = "rss 4096\nhierarchical_memory_limit 268435456\nhierarchical_memsw_limit 1\n";
+        assert_eq!(hierarchical_limit(stat), Some(256 << 20));
+        assert_eq!(hierarchical_limit("hierarchical_memory_limit 9223372036854771712\n"), None);
     }
 
     #[test]

@@ -4,8 +4,10 @@ use crate::context::locate;
 #[cfg(feature = "sim")]
 use crate::sim::fs as sim;
 use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use std::ffi::OsString;
-pub use std::fs::{Permissions, TryLockError};
+pub use std::fs::Permissions;
+use std::fs::TryLockError;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -47,9 +49,19 @@ impl File {
         on_backend!(self, real => real.set_permissions(permissions), _ => Ok(()))
     }
 
-    /// Takes an exclusive `flock` without waiting. A simulated host has no other process to hold it.
-    pub fn try_lock(&self) -> Result<(), TryLockError> {
-        on_backend!(self, real => real.try_lock(), _ => Ok(()))
+    /// Takes an exclusive `flock` without waiting; see [`try_lock`]. A simulated host has no other process to hold it.
+    pub fn try_lock(&self) -> io::Result<bool> {
+        on_backend!(self, real => try_lock(real), _ => Ok(true))
+    }
+
+    /// Syncs a directory. Some file systems, such as shared folders of virtual machines, have nothing to sync there.
+    ///
+    /// Source: redis 7.0 `util.c:fsyncFileDir`.
+    pub fn sync_dir(&self) -> io::Result<()> {
+        match self.sync_all() {
+            Err(error) if is_one_of(&error, &[Errno::INVAL, Errno::BADF]) => Ok(()),
+            result => result,
+        }
     }
 
     /// Syncs the contents and the length.
@@ -65,6 +77,20 @@ impl File {
 
     pub(crate) fn real(&self) -> Option<&std::fs::File> {
         on_backend!(self, real => Some(real), _ => None)
+    }
+}
+
+fn is_one_of(error: &io::Error, numbers: &[Errno]) -> bool {
+    Errno::from_io_error(error).is_some_and(|number| numbers.contains(&number))
+}
+
+/// Takes an exclusive `flock` without waiting. False if another process has it. On a file system without locks, nobody has.
+pub fn try_lock(file: &std::fs::File) -> io::Result<bool> {
+    let unsupported = [Errno::NOTSUP, Errno::NOLCK, Errno::NOSYS, Errno::INVAL];
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => Ok(false),
+        Err(TryLockError::Error(error)) if !is_one_of(&error, &unsupported) => Err(error),
+        _ => Ok(true),
     }
 }
 
@@ -129,11 +155,15 @@ pub struct Metadata {
     pub(crate) is_dir: bool,
     pub(crate) permissions: Permissions,
     pub(crate) modified: Option<std::time::Duration>,
+    pub(crate) changed: Option<std::time::Duration>,
 }
 
 impl From<std::fs::Metadata> for Metadata {
     fn from(real: std::fs::Metadata) -> Metadata {
+        use std::os::unix::fs::MetadataExt;
+        let changed = u64::try_from(real.ctime()).ok();
         Metadata {
+            changed: changed.map(|secs| std::time::Duration::new(secs, real.ctime_nsec() as u32)),
             len: real.len(),
             is_file: real.is_file(),
             is_dir: real.is_dir(),
@@ -166,6 +196,11 @@ impl Metadata {
     /// The Unix time of the last write, if the file system keeps it.
     pub fn modified(&self) -> Option<std::time::Duration> {
         self.modified
+    }
+
+    /// The Unix time of the last change of its contents, name, owner or mode. No copy can preserve it.
+    pub fn changed(&self) -> Option<std::time::Duration> {
+        self.changed
     }
 
     /// The mode bits.

@@ -1,6 +1,7 @@
 //! What the allocator and the kernel say of the process's memory.
 
 use super::sys;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 pub use structures::Counting;
@@ -163,17 +164,35 @@ pub fn resident_anonymous() -> u64 {
     resident.saturating_sub(files)
 }
 
-/// The cgroup's memory limit, if it is below the machine's memory.
+/// The lower of the cgroup's memory limit and what `RLIMIT_AS` leaves, if that is below the machine's memory.
 pub fn container_limit() -> Option<u64> {
     static TOTAL: OnceLock<u64> = OnceLock::new();
-    crate::cgroup::memory_limit().filter(|limit| limit < TOTAL.get_or_init(total))
+    let limits = [crate::cgroup::memory_limit(), address_space_for_heap()];
+    limits.into_iter().flatten().min().filter(|limit| limit < TOTAL.get_or_init(total))
+}
+
+fn address_space_limit() -> Option<u64> {
+    if_simulated!(None);
+    rustix::process::getrlimit(rustix::process::Resource::As).current
+}
+
+/// `RLIMIT_AS` also counts code, stacks and the C library's arenas. The most that those have taken is subtracted, in large steps,
+/// so that the result changes seldom.
+fn address_space_for_heap() -> Option<u64> {
+    const STEP: u64 = 32 << 20;
+    static OUTSIDE_HEAP: AtomicU64 = AtomicU64::new(0);
+    let (limit, all) = (address_space_limit()?, statm()[0]);
+    let _ = tikv_jemalloc_ctl::epoch::advance();
+    let heap = known(tikv_jemalloc_ctl::stats::mapped::read())
+        + known(tikv_jemalloc_ctl::stats::retained::read());
+    let outside = all.saturating_sub(heap).next_multiple_of(STEP);
+    Some(limit.saturating_sub(OUTSIDE_HEAP.fetch_max(outside, Relaxed).max(outside)).max(STEP))
 }
 
 /// Bytes that the process can still take under its cgroup's limit and its address space limit; `None` without either.
 pub fn available() -> Option<u64> {
     if_simulated!(None);
-    let address_space = rustix::process::getrlimit(rustix::process::Resource::As).current;
-    let by_address_space = address_space.map(|limit| limit.saturating_sub(statm()[0]));
+    let by_address_space = address_space_limit().map(|limit| limit.saturating_sub(statm()[0]));
     let by_cgroup = recent_limit().map(|limit| limit.saturating_sub(resident_anonymous()));
     by_address_space.into_iter().chain(by_cgroup).min()
 }

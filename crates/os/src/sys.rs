@@ -89,6 +89,15 @@ pub fn free_bytes_at(path: &std::path::Path) -> std::io::Result<u64> {
     Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
 }
 
+/// Whether a directory is on tmpfs or ramfs, where no fsync keeps a file through a power cut.
+pub fn is_in_memory(path: &std::path::Path) -> bool {
+    if_simulated!(false);
+    const TMPFS: u32 = 0x0102_1994;
+    const RAMFS: u32 = 0x8584_58f6;
+    let facts = rustix::fs::statfs(&*crate::context::locate(path));
+    facts.is_ok_and(|it| [TMPFS, RAMFS].contains(&(it.f_type as u32)))
+}
+
 /// Random bytes from the system. It needs no file, so it works while all descriptors are in use.
 pub fn fill_random(mut bytes: &mut [u8]) {
     if_simulated!(task::fill_random(bytes));

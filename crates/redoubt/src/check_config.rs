@@ -221,20 +221,20 @@ mod tests {
     // Names of commands can be changed once in a process: one test for all.
     #[test]
     fn everything_at_once() {
-        let text = "port x\nmaxmemroy 1gb\nloadmodule /a/rejson.so\nrename-command GET SET\n\
+        let text = "port x\nmaxmemroy 1gb\nloadmodule /a/own.so\nrename-command GET SET\n\
                     user a on +nosuchcommand\nuser b on >x +get\ncluster-enabled yes\n\ndir /no/such\n\
-                    rejson.size 5\nrename-command CONFIG \"\"\nhz 20\n\
+                    own.size 5\nrename-command CONFIG \"\"\nhz 20\n\
                     tls-port 6380\ntls-cert-file /no/cert\ntls-key-file key\nunixsocket /no/folder/s\n";
         let (loaded, problems) = check(text.as_bytes(), false);
         let lines: Vec<String> = problems.iter().map(|problem| shown("f", problem)).collect();
         let starts = [
             "f:1: argument couldn't be parsed into an integer: 'port x'",
             "f:2: Bad directive or wrong number of arguments: 'maxmemroy 1gb' (did you mean 'maxmemory'?)",
-            "f:3: Redoubt loads no modules: 'rejson.so' is machine code for redis-server.",
+            "f:3: Redoubt loads no modules: 'own.so' is machine code for redis-server.",
             "f:4: Target command name already exists: 'rename-command GET SET'",
             "f:5: Error loading ACL rule '+nosuchcommand' for the user named 'a': Unknown command",
             "f:9: No such file or directory: 'dir /no/such'",
-            "f:10: Redoubt loads no modules, so 'rejson' has no settings.",
+            "f:10: Redoubt loads no modules, so 'own' has no settings.",
             "f:14: No such file or directory: 'tls-cert-file /no/cert'",
             "f:15: No such file or directory: 'tls-key-file key'",
             "f:16: a socket can't be created at this path: 'unixsocket /no/folder/s'",

@@ -10,7 +10,7 @@ use clap::{Args, Parser, Subcommand};
 use group::ops::{AcceptLoss, ConfirmLoss, Cutover, Resize, Verify};
 use group::wire::SHARDS_MAX;
 use server::data::random_seed;
-use service::operator::Operator;
+use service::operator::{Operator, start_empty};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -113,6 +113,12 @@ enum Command {
         #[arg(value_name = "HOST")]
         seed: Option<String>,
     },
+    /// Let empty machines found a new group although their --backup-to holds a backup, or cannot be read
+    StartEmpty {
+        /// The same as --host
+        #[arg(value_name = "HOST")]
+        seed: Option<String>,
+    },
     /// Change the password to REDOUBT_NEW_PASSWORD, or to the first line of standard input
     Password {
         /// How long the old passwords stay valid, such as 0, 90s, 10m or 2d
@@ -179,6 +185,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     if let Command::Status { seed, .. }
     | Command::Verify { seed }
     | Command::ConfirmLoss { seed }
+    | Command::StartEmpty { seed }
     | Command::Switchover { seed, .. }
     | Command::Cutover { seed, .. }
     | Command::AcceptLoss { seed, .. } = &command
@@ -204,6 +211,9 @@ fn run(command: Command, target: &Target) -> Result<ExitCode, String> {
             | Command::AcceptLoss { yes: true, .. }
     );
     let (seeds, access) = target::seeds(target)?;
+    if matches!(command, Command::StartEmpty { .. }) {
+        return start_empty(&seeds, &access, target.timeout.into()).map(|text| print(&text));
+    }
     let find = |seeds| {
         Operator::find(
             seeds,
@@ -228,6 +238,7 @@ fn run(command: Command, target: &Target) -> Result<ExitCode, String> {
         Command::Password { overlap, of } => {
             operator.change_password(&of, overlap.as_secs(), password::new_password)
         }
+        Command::StartEmpty { .. } => unreachable!("it needs no group"),
         Command::Set { name, value } => operator.set(&name, &value),
     };
     // That clears the progress bar.

@@ -83,6 +83,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         Err((why, status)) => return fail(why, status),
     };
     options.doctor = Some(cli::diagnose);
+    options.holds_backup = Some(backup::holds_backup);
     if let Ok(user) = std::env::var("REDOUBT_RUN_AS")
         && let Err(why) = privileges::drop_to(&user, &options.dir(), &options.config)
     {

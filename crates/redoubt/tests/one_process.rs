@@ -85,7 +85,7 @@ fn a_group_and_its_router_fail_over_within_one_process() {
     let [a, b, watcher, front] = &sites;
     let first = format!("{} {}", a.addr.ip(), a.addr.port());
     let master = a.data("appendonly yes").unwrap();
-    let replica = b.data(&format!("replicaof {first}")).unwrap();
+    let replica = b.data(&format!("replicaof {first}\nappendonly no")).unwrap();
     wait_until(|| a.call("INFO replication").contains("state=online"));
     let lines = format!("sentinel myid {}\nsentinel monitor mymaster {first} 1", "a".repeat(40));
     let options =
@@ -137,7 +137,8 @@ fn a_group_and_its_router_fail_over_within_one_process() {
 fn a_failing_node_and_a_new_directory_concern_no_other_node() {
     let root = tempfile::tempdir().unwrap();
     let [a, b, broken, new] = ["a", "b", "broken", "new"].map(|name| Site::new(root.path(), name));
-    let nodes = [a.data("enable-protected-configs yes").unwrap(), b.data("").unwrap()];
+    let nodes =
+        [a.data("enable-protected-configs yes\nappendonly no").unwrap(), b.data("").unwrap()];
     assert!(nodes.iter().all(Handle::wait_until_ready));
 
     std::fs::write(broken.dir.join("dump.rdb"), "no RDB").unwrap();

@@ -29,7 +29,7 @@ pub use info::{InfoSettings, role_reply, section as info_section};
 pub use log::{
     AppendRecord, AppliedPart, BackupGaps, BackupStatus, Bookmark, Chunk, Cursor, CursorLost,
     CursorWatch, FileBatch, FileCut, FilePiece, HistoryMark, Log, LogStats, Mark, Origin, Part,
-    PartialRefusal, Position, Rebuilt, SnapshotMark, Targets,
+    PartialRefusal, Position, QuietEnd, Rebuilt, SnapshotMark, Targets,
 };
 pub use master::{
     BESIDE, FailoverRequest, FailoverState, FailoverStep, JobId, Laggards, MasterInput,

@@ -50,7 +50,7 @@ pub fn replace_secret_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
 /// Makes the file's name durable.
 pub fn sync_dir_of(path: &Path) -> io::Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    os::fs::File::open(dir)?.sync_all()
+    os::fs::File::open(dir)?.sync_dir()
 }
 
 /// Reads a file of [`replace_atomically`], and makes it durable: its writer may have been killed just after the rename.
@@ -71,10 +71,14 @@ fn rename_over(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
 }
 
 fn write_synced(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
+    // An old file would keep its mode.
+    if os::fs::exists(path)? {
+        os::fs::remove_file(path)?;
+    }
     let mut file =
         os::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?;
-    // An old file keeps its mode when it is opened: set it in any case.
-    file.set_permissions(os::fs::Permissions::from_mode(mode))?;
+    // This only adds what the umask has taken, so a file system without chmod does no harm.
+    let _ = file.set_permissions(os::fs::Permissions::from_mode(mode));
     file.write_all(text)?;
     file.sync_all()
 }

@@ -92,6 +92,7 @@ impl Facts {
         let mut facts = Facts::default();
         let (mut keys, mut loading) = (0u64, false);
         let mut loaded_none = false;
+        let mut is_aof_default = false;
         for line in text.lines() {
             let Some((key, value)) = line.split_once(':') else { continue };
             match key {
@@ -138,6 +139,7 @@ impl Facts {
                 "loading" => loading = atoi(value) != 0,
                 "rdb_last_load_keys_loaded" => loaded_none = atoi(value) == 0,
                 "aof_enabled" => facts.has_aof = atoi(value) != 0,
+                "aof_is_default" => is_aof_default = atoi(value) != 0,
                 "redoubt_started_empty" => facts.started_empty = atoi(value) != 0,
                 "redoubt_promoted" => facts.promoted = atoi(value) != 0,
                 "redoubt_took_over" => facts.took_over = atoi(value) != 0,
@@ -151,6 +153,8 @@ impl Facts {
         facts.keys = (!loading).then_some(keys);
         // Keys that an append-only file makes by commands are not counted there.
         facts.started_empty |= loaded_none && !loading && !facts.has_aof;
+        // An AOF that nobody has asked for must not delay a failover.
+        facts.has_aof &= !is_aof_default;
         facts.views = crate::views::announced(text);
         facts
     }

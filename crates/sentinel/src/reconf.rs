@@ -176,7 +176,8 @@ fn is_loading(node: &Node) -> bool {
 fn is_stranger(m: &Master, node: &Node) -> bool {
     let (master, its) = (&m.node.facts, &node.facts);
     let connected = identity::is_listed(m, node);
-    let tells = !master.histories.is_empty() && !its.histories.is_empty();
+    // A replica that holds back is connected without having taken the master's history, and its own may be several failovers old.
+    let tells = !master.histories.is_empty() && !its.histories.is_empty() && !node.held_back;
     node.identity.stranger.is_some()
         || (connected && tells && !its.histories.iter().any(|one| master.histories.contains(one)))
 }

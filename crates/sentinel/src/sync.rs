@@ -38,6 +38,8 @@ const STARTING_MS: u64 = 5000;
 pub(crate) struct Contact {
     /// Its last report, if that was about this group.
     report: Option<(ConnId, Report)>,
+    /// When that came.
+    reported_at: MonoMs,
     /// The same, from a node of another sync group.
     foreign: Option<Report>,
     /// The last poll.
@@ -221,7 +223,7 @@ pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Valu
         report.callers.clone()
     };
     let strays = report.strays.clone();
-    node.sync.report = Some((conn, report));
+    (node.sync.report, node.sync.reported_at) = (Some((conn, report)), c.now());
     strays.iter().for_each(|address| discover(c, m, address, false));
     callers.iter().for_each(|address| discover(c, m, address, true));
 }
@@ -503,8 +505,9 @@ pub(crate) fn repoint(c: &mut Core, m: &mut Master) {
     for which in all(m).into_iter().skip(1) {
         let Some(node) = which.node(m) else { continue };
         let is_elected = report_of(c, node).is_some_and(|Report { summary, .. }| {
-            // INFO can show that a node has taken over before its report does.
-            let is_outdated = node.role == Role::Master && !summary.is_master;
+            // A node may have taken over since its report: INFO shows that, or this sentinel has stalled meanwhile.
+            let is_outdated = (node.role == Role::Master && !summary.is_master)
+                || node.sync.reported_at < c.last_late;
             summary.tenure.is_some() || summary.is_chosen || is_outdated
         });
         let is_ready = node.info_at.is_some()

@@ -61,6 +61,14 @@ impl WallClock {
         Some(Step { ahead_ms: (distance_us - self.distance_us.load(Relaxed)) / 1000, distance_us })
     }
 
+    /// Has a guarded clock go by a time that the wall clock is far ahead of, as if it had just stepped. Returns that step.
+    pub fn hold_back(&self, ahead_ms: i64) -> Step {
+        let distance_us = self.step().map_or(self.distance_us.load(Relaxed), |it| it.distance_us);
+        self.stepped_us.store(distance_us, Relaxed);
+        self.distance_us.store(distance_us.saturating_sub(ahead_ms.saturating_mul(1000)), Relaxed);
+        Step { ahead_ms, distance_us }
+    }
+
     /// Takes the time that a step has brought.
     pub fn accept(&self, step: Step) {
         self.distance_us.store(step.distance_us, Relaxed);

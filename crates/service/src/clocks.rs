@@ -1,7 +1,7 @@
-//! The other machines' clocks, and what this machine's data node does about a step of its own.
+//! The other machines' clocks, and what this machine's data node does about its own: at the start, and after a step.
 
-use group::controller::{ClockChoice, ClockStep};
-use group::wire::{Id, Machine};
+use group::controller::{ClockChoice, ClockStart, ClockStep};
+use group::wire::{Id, Machine, Saved};
 use runtime::log;
 use server::clock::{Step, WallClock};
 use std::collections::BTreeMap;
@@ -34,13 +34,24 @@ impl PeerClock {
 }
 
 /// See the module's documentation.
-#[derive(Default)]
 pub struct Clocks {
     peers: BTreeMap<Id, PeerClock>,
+    /// Present until the first comparison, with the Unix time of this machine's previous start.
+    start: Option<(ClockStart, u64)>,
     step: Option<(Step, ClockStep)>,
 }
 
 impl Clocks {
+    pub fn new(saved: &Saved) -> Clocks {
+        let entry = saved.roster.as_ref().and_then(|it| it.machines.get(&saved.id));
+        let start = Some((ClockStart::default(), entry.map_or(0, |it| it.started)));
+        Clocks { peers: BTreeMap::new(), start, step: None }
+    }
+
+    pub fn is_compared(&self) -> bool {
+        self.start.is_none()
+    }
+
     pub fn note(&mut self, id: Id, clock: PeerClock) {
         self.peers.insert(id, clock);
     }
@@ -51,9 +62,32 @@ impl Clocks {
         self.peers.iter().map(|(id, it)| (*id, it.behind_ms() / 1000)).collect()
     }
 
-    /// Settles a step of the data node's clock, in a group of so many machines.
-    pub fn guard(&mut self, clock: &WallClock, machines: usize) {
+    /// Tends the data node's clock, in a group of so many machines. Returns [`Clocks::is_compared`].
+    pub fn guard(&mut self, clock: &WallClock, machines: usize) -> bool {
         clock.set_guarded(machines > 1);
+        if machines > 1 {
+            self.compare(clock);
+        }
+        self.settle_step(clock, machines);
+        self.is_compared()
+    }
+
+    fn compare(&mut self, clock: &WallClock) {
+        let Some((start, started_ms)) = &mut self.start else { return };
+        let readings = Vec::from_iter(self.peers.values().map(|it| it.behind_ms()));
+        let since_start_ms = crate::unix_ms().wrapping_sub(*started_ms) as i64;
+        let Some(ahead_ms) = start.choose(boot_ms(), &readings, since_start_ms) else { return };
+        self.start = None;
+        if ahead_ms != 0 {
+            self.step = Some((clock.hold_back(ahead_ms), ClockStep::kept(boot_ms(), ahead_ms)));
+            log::warning(&format!(
+                "This machine's clock differs by {:+} s from another machine's, so keys expire by that machine's time.",
+                ahead_ms / 1000
+            ));
+        }
+    }
+
+    fn settle_step(&mut self, clock: &WallClock, machines: usize) {
         let (now, waiting) = (boot_ms(), clock.step());
         self.step.take_if(|(step, _)| waiting != Some(*step));
         let Some(step) = waiting else { return };

@@ -24,6 +24,7 @@ struct Results {
     running_since: Option<Instant>,
     error: Option<String>,
     storage: Storage,
+    is_in_memory: bool,
     /// A state file that is lost, and why it cannot be written.
     lost: Option<String>,
     /// The directory's lock, if the first one was deleted.
@@ -45,7 +46,8 @@ impl DiskProbe {
     pub fn start(&self, data: Handle<Server>) -> Result<(), String> {
         let probe = self.clone();
         runtime::spawn("disk", move || {
-            let mut syncs = false;
+            let mut syncs = true;
+            lock(&probe.0).is_in_memory = os::sys::is_in_memory(&os::folder());
             lock(&probe.0).thread = Some(os::thread::current());
             while !runtime::has_ended() {
                 lock(&probe.0).running_since = Some(Instant::now());
@@ -55,8 +57,8 @@ impl DiskProbe {
                 let error = write(syncs).err().map(|error| os::sys::reason(&error));
                 let mut storage = data.instance().within(|| data.role().tend_storage());
                 storage.set_aside_bytes += size_of(file::EARLIER_DIR.as_ref());
-                // A full disk shows without an fsync, which is the costly part.
-                syncs = !syncs || error.is_some();
+                // An fsync would delay those of the AOF, and keep an idle disk busy.
+                syncs = error.is_some();
                 let mut results = lock(&probe.0);
                 (results.running_since, results.error, results.storage, results.lost) =
                     (None, error, storage, lost);
@@ -110,7 +112,8 @@ impl DiskProbe {
     /// Adds the results to what the data node reports.
     pub fn describe(&self, vitals: &mut Vitals) {
         vitals.disk_error = self.error().or(vitals.disk_error.take());
-        let Results { storage, lost, tested_after, .. } = &*lock(&self.0);
+        let Results { storage, lost, tested_after, is_in_memory, .. } = &*lock(&self.0);
+        vitals.is_in_memory = *is_in_memory;
         vitals.disk_tested_after.clone_from(tested_after);
         (vitals.disk_free, vitals.set_aside_bytes) = (storage.free_bytes, storage.set_aside_bytes);
         vitals.foreign_file = storage.foreign_rdb.as_ref().map(|path| path.display().to_string());
@@ -119,11 +122,19 @@ impl DiskProbe {
     }
 }
 
+/// A write past the page cache reaches the disk without an fsync. Where there is no such write, a full or frozen disk still shows.
 fn write(syncs: bool) -> io::Result<()> {
     let path = os::folder().join(NAME);
     let mut file =
-        os::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        os::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
     // A compressing file system stores zeros in no space.
-    let written = file.write_all(&[b'.'; BYTES]);
+    let space = [b'.'; 2 * BYTES];
+    let start = space.as_ptr().addr().wrapping_neg() % BYTES;
+    let bytes = &space[start..start + BYTES];
+    let direct = os::sys::open_direct(&path).and_then(|mut direct| direct.write_all(bytes));
+    let written = direct.or_else(|error| match error.kind() {
+        io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported => file.write_all(bytes),
+        _ => Err(error),
+    });
     written.and_then(|()| if syncs { file.sync_data() } else { Ok(()) }).and(file.set_len(0))
 }

@@ -2,6 +2,7 @@
 
 use crate::adapter::Adapter;
 use crate::board::{self, Board, Event};
+use crate::clocks::Clocks;
 use crate::contact::{self, Caller};
 use crate::disk::DiskProbe;
 use crate::moving::Moving;
@@ -13,7 +14,7 @@ use crate::roles::{self, Roles};
 use crate::{EXIT_BAD_INPUT, Options, file, lock, logins, now};
 use group::controller::{Action, At, Controller, Logins, Publication, Readings};
 use group::formation::Input;
-use group::wire::{FOUNDER_FIELD, Request, Roster, Saved, show_id};
+use group::wire::{FOUNDER_FIELD, MACHINES_MIN, Request, Roster, Saved, show_id};
 use membership::AutoTimeout;
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
@@ -88,7 +89,7 @@ impl Driver {
                 events.clone(),
             ),
             logins: logins::Installed::default(),
-            observer: Observer::new(disk.clone(), Arc::clone(tls)),
+            observer: Observer::new(disk.clone(), Arc::clone(tls), Clocks::new(saved)),
             caller: Arc::new(caller),
             contacts: BTreeMap::new(),
             roles: Arc::clone(roles),
@@ -130,7 +131,8 @@ impl Driver {
         {
             let is_routine = match &event {
                 Event::Input(input) => self.controller.is_routine(input),
-                event => matches!(event, Event::Clock(..)),
+                Event::Clock(..) => self.observer.clocks.is_compared(),
+                _ => false,
             };
             self.handle(event);
             if !is_routine || self.controller.formation().version() != version {
@@ -203,10 +205,8 @@ impl Driver {
             }
             reload.describe(&mut health.vitals);
         }
-        if let Some(data) = &roles.data {
-            let machines = self.saved().roster.as_ref().map_or(1, |it| it.active().count());
-            self.observer.clocks.guard(data.role().clock(), machines);
-        }
+        health.vitals.physical_host.clone_from(&self.options.physical_host);
+        roles.data.iter().for_each(|data| self.guard_clock(data.role()));
         let standing =
             self.adapter.observe(local.now, &roles, self.controller.formation(), &mut health);
         self.moving.follower.iter().for_each(|it| it.describe(&mut health));
@@ -231,6 +231,12 @@ impl Driver {
         let actions = self.controller.steer(&local, monitored.as_ref());
         self.perform_all(actions);
         self.watch_contacts()
+    }
+
+    fn guard_clock(&mut self, data: &server::data::Server) {
+        let machines = self.saved().roster.as_ref().map_or(1, |it| it.active().count());
+        let is_compared = self.observer.clocks.guard(data.clock(), machines);
+        data.node().ha().set_awaits_clock(!is_compared && machines >= MACHINES_MIN);
     }
 
     fn step_move(&mut self) {
@@ -308,6 +314,7 @@ impl Driver {
                 self.adapter.show(&roles, formation.me(), fields)
             }
             Action::SetImpaired(is_on) => node.for_each(|it| it.ha().set_impaired(is_on)),
+            Action::SetSlowDisk(is_on) => node.for_each(|it| it.ha().set_slow_disk(is_on)),
             Action::SetAutoTimeout(is_on) => {
                 let ms = self.options.down_after_ms.or(is_on.then_some(AutoTimeout::SHORTEST_MS));
                 for node in node {
@@ -378,6 +385,7 @@ impl Driver {
         node.set_member_logins(&logins::of_members(roster));
         node.ha().set_voters(true, 0);
         node.group_settings().on_change(Box::new(move |_| _ = events.send(Event::UsersChanged)));
+        self.guard_clock(data.role());
         self.has_new_users = true;
         lock(&self.roles).data = Some(self.supervise(data.clone()));
         self.disk.start(data)

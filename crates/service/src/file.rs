@@ -62,8 +62,9 @@ pub(crate) fn claim(dir: &Path) -> Result<File, String> {
         format!("Cannot write the directory {}: {}.", dir.display(), os::sys::reason(&error))
     })?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(_) => Err(format!(
+        Ok(true) => Ok(file),
+        Err(error) => Err(format!("Cannot lock {}: {}.", dir.display(), os::sys::reason(&error))),
+        Ok(false) => Err(format!(
             "Another `redoubt node` uses {}. Each machine needs its own directory.",
             dir.display()
         )),

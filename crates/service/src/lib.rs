@@ -15,6 +15,7 @@
 //! | [`operator`] | The tool's side: it runs an operation against a group |
 
 mod adapter;
+mod archive;
 mod board;
 mod clocks;
 mod contact;

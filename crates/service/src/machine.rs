@@ -6,7 +6,7 @@ use crate::origin::Source;
 use crate::roles::{self, Roles};
 use crate::{Options, adapter, file, http, lock, logins, moving, now};
 use group::controller::Controller;
-use group::formation::{Formation, Input, Settings};
+use group::formation::{Archive, Formation, Input, Settings};
 use group::verdict::Status;
 use group::wire::{Card, Local, Machine, Place, Request, Saved, Sharding, show_id};
 use os::mpsc::{Sender, channel};
@@ -102,7 +102,7 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
             moving::staging::resume(&options)?;
         } else {
             saved.source.left_behind = None;
-            if options.adopts && moving::files::can_adopt(&options, stored.is_some()) {
+            if options.adopts && moving::files::can_adopt(&options, stored.is_some())? {
                 options.from = Some(Source::File(options.dir()));
             }
             saved.source.warning = match &options.from {
@@ -131,10 +131,14 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
         }
         let (durable, users) =
             (stored.unwrap_or_else(|| saved.clone()), logins::configured(&options));
+        let archive = match saved.roster {
+            Some(_) => Archive::Empty,
+            None => crate::archive::inspect(&options, &board, &events)?,
+        };
         let controller = Controller::new(
             now(),
             options.for_controller(),
-            formation(&options, saved, place),
+            formation(&options, saved, place, archive),
             durable,
             users,
         );
@@ -148,7 +152,7 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
     })
 }
 
-fn formation(options: &Options, saved: Saved, place: Option<Place>) -> Formation {
+fn formation(options: &Options, saved: Saved, place: Option<Place>, archive: Archive) -> Formation {
     let entry = saved.roster.as_ref().and_then(|roster| roster.machines.get(&saved.id));
     let earlier_host = entry.map(|entry| entry.host.clone());
     let is_still_own = |host: &String| host.parse().is_ok_and(os::net::is_local_address);
@@ -171,6 +175,7 @@ fn formation(options: &Options, saved: Saved, place: Option<Place>) -> Formation
         is_adopting: options.adopts && options.from.is_some(),
         has_fixed_host: options.host().is_some(),
         source: options.from.as_ref().map(Source::kind),
+        archive,
         has_data: saved.roster.is_none()
             && !matches!(&options.from, Some(Source::File(path)) if moving::files::is_in_the_way(path, options))
             && !file::server_files(&options.dir(), &options.config).is_empty(),

@@ -5,7 +5,7 @@ use crate::disk::DiskProbe;
 use crate::roles::Roles;
 use config::MaxmemoryPolicy;
 use group::formation::Formation;
-use group::wire::{Health, Id, InSyncSet, Machine, RECORD_SETTINGS, Sample, Vitals};
+use group::wire::{FsyncTimes, Health, Id, InSyncSet, Machine, RECORD_SETTINGS, Sample, Vitals};
 use node::Node;
 use runtime::tls::Tls;
 use sentinel::{GroupReport, MasterStatus};
@@ -27,14 +27,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    pub fn new(disk: DiskProbe, tls: Arc<Tls>) -> Observer {
-        Observer {
-            disk,
-            tls,
-            clocks: Clocks::default(),
-            down_since: BTreeMap::new(),
-            backup_empty_since: None,
-        }
+    pub fn new(disk: DiskProbe, tls: Arc<Tls>, clocks: Clocks) -> Observer {
+        Observer { disk, tls, clocks, down_since: BTreeMap::new(), backup_empty_since: None }
     }
 
     /// What the roles report now.
@@ -143,6 +137,11 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
         && node.persistence().bgsave_failed();
     Vitals {
         disk_error: node.aof().error().or(cannot_save.then(|| "the RDB cannot be saved".into())),
+        fsync: node.fsync_times().map(|[usual_us, frequent_us, rare_us]| FsyncTimes {
+            usual_us,
+            frequent_us,
+            rare_us,
+        }),
         rewrite_bytes: if config.appendonly { node.aof().sizes().1 } else { 0 },
         unsaved: (config.appendonly && node.aof().state() != node::AofState::On)
             .then(|| "the AOF is not written yet".into()),

@@ -7,6 +7,7 @@ mod changes;
 mod names;
 
 pub use access::{Access, explain};
+pub use changes::start_empty;
 
 use crate::now;
 use group::ops::{self, Call, Operation, Plan, Remaining, Step};

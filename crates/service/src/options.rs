@@ -54,7 +54,7 @@ Shards:
   --shards N                    Found N shards of three machines each. Further machines are spares
   --spread DB,...               The databases whose keys are spread over all. Each other one stays whole [default: none]
   --availability-zone ZONE      Each shard has its copies in different zones [default: the host]
-  --physical-host NAME          Without a zone: the host of this container, so that copies are kept apart [default: its address]
+  --physical-host NAME          The host of this container. Shards keep copies apart by it, and the status warns of a shared one
   --replace-after SECONDS       How long a machine may be silent before a spare takes its place [default: 300]
   --close-on-gap yes|no         Disconnect subscribers that may have missed a message [default: yes]
 
@@ -144,7 +144,7 @@ const OWN: &[&str] = &[
 ];
 
 /// The data node's defaults in this mode.
-const DEFAULTS: &str = "appendonly yes\nsave \"\"\nmaxmemory 75%\nlist-compress-depth 1\nrepl-diskless-sync-delay 0\n\
+const DEFAULTS: &str = "appendonly yes\nappendfsync always\nsave \"\"\nmaxmemory 75%\nlist-compress-depth 1\nrepl-diskless-sync-delay 0\n\
     repl-backlog-size 16mb\nshutdown-on-sigterm force\nshutdown-on-sigint force\ntls-auth-clients no\n";
 
 /// With `backup-to`, the backlog must last until another machine's follower has replaced one that died.
@@ -218,6 +218,8 @@ pub struct Options {
     pub(crate) users: Vec<config::SourceLine>,
     /// The console's source of findings. Without it there is no console.
     pub doctor: Option<web::console::Doctor>,
+    /// Tells whether the location of `backup-to` holds a backup. Without it, none is assumed.
+    pub holds_backup: Option<crate::archive::HoldsBackup>,
 }
 
 impl Options {
@@ -311,6 +313,7 @@ impl Options {
             warnings: [&sources.warnings[..], &loaded.warnings].concat(),
             users: loaded.users.clone(),
             doctor: None,
+            holds_backup: None,
         };
         options.warnings.extend(mistakes::warnings(&options, &loaded));
         let mut problems = sources.problems.take();

@@ -112,9 +112,22 @@ pub fn is_replaced(name: &str) -> bool {
     ["ReJSON", "json", "bf"].contains(&name)
 }
 
-/// Whether this path of a `loadmodule` line leads to one of them.
-pub fn is_library(path: &[u8]) -> bool {
-    any_has(|it| it.files, path.rsplit(|byte| *byte == b'/').next().unwrap_or(path))
+/// The name of the module to which this path of a `loadmodule` line leads, if it is one of them.
+pub fn name_of_library(path: &[u8]) -> Option<&'static str> {
+    let file = path.rsplit(|byte| *byte == b'/').next()?;
+    let is_its =
+        |it: &&Module| it.files.split(' ').any(|name| file.eq_ignore_ascii_case(name.as_bytes()));
+    MODULES.iter().find(is_its)?.names.split(' ').next()
+}
+
+/// The directive that does what this argument of RedisBloom's `loadmodule` line does.
+pub fn directive_for(argument: &[u8]) -> Option<&'static str> {
+    match &argument.to_ascii_uppercase()[..] {
+        b"ERROR_RATE" => Some("bf-error-rate"),
+        b"INITIAL_SIZE" => Some("bf-initial-size"),
+        b"EXPANSION" | b"BF_EXPANSION" => Some("bf-expansion-factor"),
+        _ => None,
+    }
 }
 
 /// Whether a command belongs to one of them.
@@ -151,7 +164,8 @@ mod tests {
     fn a_word_is_a_name_or_the_start_of_names() {
         assert!(is_command(b"TS.GET") && is_command(b"tfcall") && !is_command(b"tsget"));
         assert!(is_idle_command(b"FT.CONFIG|GET") && !is_idle_command(b"ft.search"));
-        assert!(is_library(b"/opt/lib/rejson.so") && !is_library(b"/rejson.so/other.so"));
+        assert_eq!(name_of_library(b"/opt/lib/rejson.so"), Some("ReJSON"));
+        assert_eq!(name_of_library(b"/rejson.so/other.so"), None);
         assert!(is_setting(b"search-timeout") && !is_setting(b"ldap.servers") && !is_setting(b""));
     }
 }

@@ -9,6 +9,7 @@ import itertools
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -20,10 +21,11 @@ from group_shapes import Group  # noqa: E402
 SECONDS = 2
 
 
-def start_group(world, shape):
+def start_group(world, shape, memory):
+    """The files are in `memory`: some tests allow a reply 10 ms, which a disk that all machines share cannot keep."""
     group = Group(world, shape, "--enable-debug-command", "yes", shards=2)
     for machine in group.machines:
-        machine.password = None
+        machine.password, machine.data = None, Path(memory) / machine.name
     group.machines[0].port = 6379
     return group.start()
 
@@ -54,6 +56,7 @@ def main():
     shape, directory, *command = sys.argv[1:]
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     world, group, kills = harness.World(shape), None, 0
+    memory = tempfile.TemporaryDirectory(dir="/dev/shm")
     try:
         if harness.PRODUCT == "redis":
             server = world.server("redis", start=False)
@@ -61,7 +64,7 @@ def main():
             server.write_config([])
             server.start()
         else:
-            group = start_group(world, shape)
+            group = start_group(world, shape, memory.name)
         suite = subprocess.Popen(command, cwd=directory, preexec_fn=harness._die_with_parent)
         for shard in itertools.cycle([1, 2] if shape == "shards" else [1]):
             if has_ended(suite):
@@ -74,6 +77,7 @@ def main():
     finally:
         # The calling test owns the directory.
         world.close(keep=True)
+        memory.cleanup()
 
 
 if __name__ == "__main__":

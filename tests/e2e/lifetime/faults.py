@@ -199,9 +199,9 @@ def lose_two(life, step):
     crash_together(life, lost)
     wait_until(lambda: "accept-loss" in survivor.group("status", code=None), "the status names the remedy", SETTLE, 0.3)
     time.sleep(step.choose("away", [0, LONG, ISOLATED]))
-    survivor.group("accept-loss")
+    survivor.group("accept-loss", "--yes")
     if step.is_repeated:
-        output = survivor.group("accept-loss", code=None)
+        output = survivor.group("accept-loss", "--yes", code=None)
         assert ("No shard is blocked" if life.is_sharded() else "The group is not blocked") in output, output
     for machine in lost:
         machine.wipe()

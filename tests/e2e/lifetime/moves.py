@@ -92,7 +92,7 @@ def lose_source(life, step):
             wait_until(lambda: machine.connect(machine.sentinel_port), f"{machine.name} listens", SETTLE).close()
             wait_until(lambda: machine.wants(lambda it: it["state"] == "blocked"), "the group is blocked", SETTLE)
         life.may_announce_loss = True
-        life.operate(step, "accept-loss")
+        life.operate(step, "accept-loss", "--yes")
         end_move(life)
 
 

@@ -105,6 +105,11 @@ def add(life, step):
     machine = life.start_newcomer()
     wait_until(lambda: machine.at(machine.sentinel_port, "PING", login=[]), "the new machine listens", SETTLE)
     life.operate(step, "add", machine.ip, at=entrance, REDOUBT_PASSWORD=life.passwords["default"])
+    if len(life.machines) == 2:
+        # As the manual says, the first machine restarts without --expect 1.
+        life.disturb(*life.machines)
+        entrance.shut_down()
+        entrance.start()
 
 
 def removable(life):

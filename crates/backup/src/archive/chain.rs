@@ -373,9 +373,12 @@ impl Chain {
         };
         let claims = claims.or_else(|| reaching.next())?;
         let at = claims.partition_point(|claim| claim.until < time);
-        let after = claims.get(at)?;
-        let before = if after.from <= time { after } else { &claims[at.saturating_sub(1)] };
-        Some([before, after])
+        let found = claims.get(at)?;
+        if found.from > time {
+            return Some([&claims[at.saturating_sub(1)], found]);
+        }
+        // A slot and its keys may have left in the rest of the millisecond in which the master was last asked.
+        Some([found, claims.get(at + 1).filter(|_| found.until == time).unwrap_or(found)])
     }
 
     /// Forgets the snapshots before the last one that precedes `cutoff` and is `keep_ms` old, and what only they needed.

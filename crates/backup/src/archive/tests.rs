@@ -90,7 +90,7 @@ fn copies_and_leftovers_of_a_slot_count_only_while_it_changes_hands() {
         [vec![0], vec![1, 0], vec![1]]
     );
     assert_eq!(holders(&index, 250, 39), [0]);
-    assert_eq!(spans(&index), [(100, 200, true), (201, 299, false), (300, 400, true)]);
+    assert_eq!(spans(&index), [(100, 199, true), (200, 299, false), (300, 400, true)]);
     index.chains.pop();
     assert_eq!(spans(&index), []);
 }
@@ -381,7 +381,7 @@ fn a_founding_is_no_gap() {
     let low = one_of_three(0, &[(100, None), (380, None), (600, Some((0, 49)))]);
     let high = one_of_three(1, &[(100, None), (350, None), (600, Some((50, 99)))]);
     let index = index(vec![low, high, one_of_three(2, &[(100, None), (600, None)])]);
-    assert_eq!(spans(&index), [(100, 350, true), (351, 599, false), (600, 600, true)]);
+    assert_eq!(spans(&index), [(100, 349, true), (350, 599, false), (600, 600, true)]);
 }
 
 #[test]
@@ -396,11 +396,11 @@ fn a_slot_has_no_gap_although_its_masters_show_the_move_at_other_times() {
         let (last, first) = (gave[0], took[1]);
         assert_eq!(
             spans(&index),
-            [(100, last, true), (last + 1, first - 1, false), (first, 900, true)]
+            [(100, last - 1, true), (last, first - 1, false), (first, 900, true)]
         );
     }
     let via_third = index(vec![claims(0, giving, [200, 300]), claims(1, taking, [500, 600])]);
-    assert_eq!(via_third.gaps(), [Gap { from: 201, to: 599 }]);
+    assert_eq!(via_third.gaps(), [Gap { from: 200, to: 599 }]);
 }
 
 #[test]
@@ -502,7 +502,7 @@ fn a_slot_that_left_and_returned_between_two_samples_makes_a_gap() {
     index.chains[0].note_gain((50, 60), 1000, 8000);
     assert_eq!(spans(&index), [(100, 9000, true)], "slots that it lacks at either end are no news");
     (0..2).for_each(|_| index.chains[0].note_gain((40, 49), 1000, 8000));
-    assert_eq!(spans(&index), [(100, 1000, true), (8001, 9000, true)]);
+    assert_eq!(spans(&index), [(100, 999, true), (8001, 9000, true)]);
 }
 
 #[test]
@@ -520,7 +520,7 @@ fn a_failover_keeps_the_last_write_restorable_unless_it_discards_that() {
 fn config_epochs_tell_whether_slots_may_have_left_and_returned() {
     let whole = vec![(100, 9000, true)];
     let pooled = vec![(100, 1000, true), (1001, 8000, false), (8001, 9000, true)];
-    let gap = vec![(100, 1000, true), (8001, 9000, true)];
+    let gap = vec![(100, 999, true), (8001, 9000, true)];
     for (case, node, all, is_watched, expected) in [
         ("nothing has changed", "a", [1, 2], false, &whole),
         ("only the other shard has a new epoch", "a", [1, 7], false, &whole),
@@ -549,4 +549,12 @@ fn config_epochs_tell_whether_slots_may_have_left_and_returned() {
             "{case}"
         );
     }
+}
+
+#[test]
+fn a_slot_may_have_left_in_the_millisecond_of_its_last_sample() {
+    let source = shard(0, &[(100, (0, 50), None), (200, (0, 50), None), (300, (0, 49), None)]);
+    let target = shard(1, &[(100, (51, 99), None), (300, (50, 99), None)]);
+    let index = index(vec![source, target]);
+    assert_eq!([199, 200].map(|time| holders(&index, time, 50)), [vec![0], vec![1, 0]]);
 }

@@ -142,7 +142,8 @@ impl Index {
     /// The times at which [`Index::point`] may begin to give another kind of answer, ascending.
     fn edges(&self) -> Vec<i64> {
         let spans = self.chains.iter().flat_map(|chain| {
-            let claims = chain.claims.iter().map(|claim| (claim.from, claim.until));
+            let claims =
+                chain.claims.iter().flat_map(|it| [(it.from, it.until), (it.until, it.until)]);
             claims.chain(chain.inexact.iter().copied()).chain([(chain.start(), chain.end())])
         });
         let edges: BTreeSet<i64> = spans.flat_map(|(from, to)| [from, to + 1]).collect();

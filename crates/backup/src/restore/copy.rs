@@ -41,6 +41,7 @@ impl Copy {
             filter: self.filter,
             mode: self.mode,
             with_settings: false,
+            drops_module_data: false,
             checks_memory: self.checks_memory,
             pins_database_0: self.pins_database_0,
             is_confirmed: self.is_confirmed,

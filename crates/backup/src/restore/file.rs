@@ -38,7 +38,7 @@ pub fn write(state: &State, path: &Path, progress: &ProgressBar) -> Result<u64> 
     let (file, _) = rdb.finish()?;
     file.as_file().sync_all()?;
     file.persist(path).map_err(|error| error.error)?;
-    std::fs::File::open(directory_of(path))?.sync_all()?;
+    os::fs::File::open(directory_of(path))?.sync_dir()?;
     Ok(total)
 }
 

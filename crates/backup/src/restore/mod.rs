@@ -81,6 +81,7 @@ pub struct Restore {
     pub mode: Mode,
     pub with_settings: bool,
     pub checks_memory: bool,
+    pub drops_module_data: bool,
     pub pins_database_0: bool,
     pub is_confirmed: bool,
     /// Where to list the keys that were skipped.
@@ -130,7 +131,13 @@ impl Restore {
             };
             say!("Warning: the selection is empty. At this point the source has {held}.");
         }
-        state.extras.left_behind.iter().for_each(|what| say!("Warning: the source {what}"));
+        if let Some(what) = &state.extras.module_data {
+            ensure!(
+                self.drops_module_data,
+                "nothing was written: the source has {what}. --drop-module-data restores the keys alone"
+            );
+            say!("Warning: the source has {what}. Only the keys are restored.");
+        }
         if let Some(flushed) = state.flushed_db.filter(|flushed| {
             db.is_none() && state.sizes.keys().any(|it| it.number() != *flushed as usize)
         }) {

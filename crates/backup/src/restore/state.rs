@@ -82,7 +82,7 @@ impl State {
             shards.push(tables);
             extras.libraries.extend(own.libraries.into_iter().filter(|_| filter.is_everything()));
             extras.has_unknown_libraries |= own.has_unknown_libraries;
-            extras.left_behind = extras.left_behind.or(own.left_behind);
+            extras.module_data = extras.module_data.or(own.module_data);
             extras.pushes.extend(own.pushes);
             extras.settings = extras.settings.or(own.settings);
         }

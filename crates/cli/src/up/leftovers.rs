@@ -4,7 +4,7 @@
 //! They end with it as a rule (see `spawn`); but one that hangs does not, and one that is saving a
 //! large data set takes a while.
 
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -21,9 +21,9 @@ pub fn lock(layout: &Layout) -> Result<File, String> {
     let path = layout.lock();
     let file =
         layout::append_private(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => {
+    match os::fs::try_lock(&file) {
+        Ok(true) => Ok(file),
+        Ok(false) => {
             let pid = State::load(layout).ok().flatten().and_then(|state| state.supervisor);
             let pid = pid.map_or(String::new(), |process| format!(", pid {}", process.pid));
             let (program, dir) = (hints::program(), hints::path_word(&layout.dir));
@@ -32,7 +32,7 @@ pub fn lock(layout: &Layout) -> Result<File, String> {
                  it, `{program} down --dir {dir}` stops it, another --dir starts a second one"
             ))
         }
-        Err(TryLockError::Error(error)) => Err(format!("{}: {error}", path.display())),
+        Err(error) => Err(format!("{}: {error}", path.display())),
     }
 }
 

@@ -40,6 +40,8 @@ pub enum Action {
     Show(Vec<(&'static str, String)>),
     /// Whether the data node lets others go first in an election.
     SetImpaired(bool),
+    /// Whether a master should leave the data node behind because of its disk.
+    SetSlowDisk(bool),
     /// Whether `down-after-milliseconds` is `auto`.
     SetAutoTimeout(bool),
     /// Whether it keeps more of its log, for a machine that is away.
@@ -151,6 +153,8 @@ pub enum ClusterAction {
     Take(crate::wire::Action),
     /// Become the shard's master without the help of the present one.
     TakeOver,
+    /// Become the shard's master in agreement with the present one, whose disk is slow.
+    Relieve,
     /// Obey an operator.
     Obey(Order),
 }

@@ -31,6 +31,11 @@ impl ClockStep {
         ClockStep { ahead_ms, noticed_ms: now_ms, is_kept: false }
     }
 
+    /// The same, where the former time has been chosen already.
+    pub fn kept(now_ms: u64, ahead_ms: i64) -> ClockStep {
+        ClockStep { is_kept: true, ..ClockStep::new(now_ms, ahead_ms) }
+    }
+
     /// `readings` has, for other machines, when each was asked, and how far this machine's wall clock is ahead of that one's.
     pub fn choose(
         &mut self,

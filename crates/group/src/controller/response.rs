@@ -4,9 +4,9 @@
 use super::action::{Action, ClusterAction, Level, Publication, SentinelAction};
 use super::isolation::Isolation;
 use super::readings::Readings;
-use crate::verdict::is_impaired;
+use crate::verdict::{has_slow_disk, is_impaired};
 use crate::view::{ReplicaSet, View};
-use crate::wire::{Health, Id};
+use crate::wire::{Card, Health, Id};
 use stdx::MonoMs;
 
 /// By then the other machines have tested their disks too, even those that do not say so. If they share the full one, no successor could be elected.
@@ -46,9 +46,13 @@ impl Response {
             return;
         }
         out.extend([Action::SetImpaired(is_impaired(view, me)), Action::Show(status.to_fields())]);
+        out.push(Action::SetSlowDisk(has_slow_disk(view, me)));
         // The bus itself replaces a master whose disk has failed, and sentinels one whose data port is closed.
         let (is_wanted, action) = match view.layout() {
             None => (should_hand_over(view, me.id), Action::Sentinel(SentinelAction::HandOver)),
+            Some(_) if should_relieve(view.set(me.shard()), me.id) => {
+                (true, Action::Cluster(ClusterAction::Relieve))
+            }
             Some(_) => (
                 should_take_over(view.set(me.shard()), me.id),
                 Action::Cluster(ClusterAction::TakeOver),
@@ -109,11 +113,20 @@ fn should_take_over(set: ReplicaSet, me: Id) -> bool {
         && candidates.next().is_some_and(|it| it.me.id == me)
 }
 
-/// Whether `me` is a master whose disk has failed, and the others can elect a better one without its vote.
+/// Whether the shard's master has a slow disk, and `me` is the first copy that would do better.
+fn should_relieve(set: ReplicaSet, me: Id) -> bool {
+    let mut candidates = set.copies().filter(|it| !is_impaired(set.view, &it.me));
+    set.serving().is_some_and(|master| has_slow_disk(set.view, &master.me))
+        && candidates.next().is_some_and(|it| it.me.id == me)
+}
+
+/// Whether `me` is a master whose disk has failed or is slow, and the others can elect a better one without its vote.
 fn should_hand_over(view: &View, me: Id) -> bool {
-    let voters = || view.cards().filter(|it| it.health.is_seated && it.health.can_save());
-    let has_failed = |it: &Health| it.is_master && it.is_sync && it.is_member && !it.can_save();
-    view.card(me).is_some_and(|card| has_failed(&card.health))
+    let others = || view.cards().filter(|it| it.me.id != me);
+    let voters = || others().filter(|it| it.health.is_seated && it.health.can_save());
+    let leads = |it: &Health| it.is_master && it.is_sync && it.is_member;
+    let has_bad_disk = |it: &Card| !it.health.can_save() || has_slow_disk(view, &it.me);
+    view.card(me).is_some_and(|card| leads(&card.health) && has_bad_disk(card))
         && view.is_majority(voters().count())
         && voters().all(|it| !it.health.is_master)
         && voters().any(|it| it.health.is_copy() && !is_impaired(view, &it.me))

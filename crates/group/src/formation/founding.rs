@@ -72,6 +72,9 @@ impl Formation {
             return Ok(());
         }
         let Poll::Ready(origin) = self.agree_on_origin(&peers)? else { return Ok(()) };
+        if origin.is_none() && !self.may_found_empty(&peers) {
+            return Ok(());
+        }
         let at = peers.get(&view[0]).map_or(self.me.address(), |peer| peer.0.clone());
         let promise = Some((view[0], at.host, at.port));
         let is_shown = self.saved.promise == promise;

@@ -10,6 +10,11 @@ impl Formation {
             return;
         };
         self.advice().into_iter().for_each(|text| card.add_remark(Code::Options, text));
+        if self.could_found_second_group(roster) {
+            let text = "would found a second group if it lost its directory. List the other machines in its --peers, remove \
+                        --expect 1, and restart it.";
+            card.add_remark(Code::ExpectOne, text.into());
+        }
         self.saved
             .source
             .warning
@@ -60,16 +65,23 @@ impl Formation {
         all
     }
 
-    /// What the operator should change in this machine's options.
-    fn advice(&self) -> Vec<String> {
-        let Some(roster) = &self.saved.roster else { return Vec::new() };
-        let is_own = |at: &stdx::Address| {
+    fn could_found_second_group(&self, roster: &Roster) -> bool {
+        let is_own = |at: &Address| {
             *at == self.me.address()
                 || matches!(self.contacts.get(at).and_then(|it| it.answer.as_ref()),
                     Some(Answer::Machine(card)) if card.me.id == self.me.id)
         };
-        let (count, names_others) =
-            (roster.active().count(), !self.resolved.values().flatten().all(is_own));
+        let is_resolved = self.settings.seeds.iter().all(|seed| self.resolved.contains_key(seed));
+        self.settings.expect == Some(1)
+            && roster.active().count() > 1
+            && is_resolved
+            && self.resolved.values().flatten().all(is_own)
+    }
+
+    /// What the operator should change in this machine's options.
+    fn advice(&self) -> Vec<String> {
+        let Some(roster) = &self.saved.roster else { return Vec::new() };
+        let count = roster.active().count();
         let advice = [
             (
                 count > 1 && self.me.host.is_empty(),
@@ -80,11 +92,6 @@ impl Formation {
                     && !roster.is_established
                     && roster.first_master().is_none(),
                 "The machine with the file of --from is gone. Move all machines' directories away, and start them again.",
-            ),
-            (
-                self.settings.expect == Some(1) && count > 1 && !names_others,
-                "List the other machines in its --peers, and remove --expect 1. Otherwise it could found a second group after \
-                 losing its directory.",
             ),
             (
                 count == 1 && self.me.host.is_empty(),

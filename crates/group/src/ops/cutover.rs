@@ -49,7 +49,7 @@ fn plan(view: &View, source: &Server, first: &Card) -> Plan {
     lines.extend(memory.as_deref().map(printable));
     lines.extend(progress::resets(view).iter().map(|it| format!("Warning: {}", it.text)));
     lines.extend(progress::warnings(view).iter().map(|text| format!("Warning: {text}")));
-    Plan { lines, is_output: false, needs_yes: true }
+    Plan { lines, is_output: false }
 }
 
 /// `None` while it goes on.

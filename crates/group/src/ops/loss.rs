@@ -96,7 +96,7 @@ impl AcceptLoss {
             self.lost.get_or_insert_default();
         }
         lines.push("Writes that only the absent machines have will be lost.".into());
-        Step::Confirm(Plan { lines, needs_yes: self.lost.is_some(), is_output: false })
+        Step::Confirm(Plan { lines, is_output: false })
     }
 
     /// `None` once every surviving set serves.

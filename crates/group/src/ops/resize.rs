@@ -64,7 +64,7 @@ impl Resize {
             return Step::Refuse(format!("Nothing was changed. {why}"));
         }
         self.request = Some(layout.sharding.clone());
-        Step::Confirm(Plan { lines: describe(&layout), is_output: true, needs_yes: true })
+        Step::Confirm(Plan { lines: describe(&layout), is_output: true })
     }
 
     fn follow(&mut self, view: &View, layout: &Layout) -> Step {

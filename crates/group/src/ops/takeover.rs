@@ -83,6 +83,6 @@ impl Takeover {
             best.me.title()
         ));
         lines.push("Machines that do not answer must be stopped: one that runs could still lead its clients to the source.".into());
-        Step::Confirm(Plan { lines, is_output: false, needs_yes: best.health.keys == Some(0) })
+        Step::Confirm(Plan { lines, is_output: false })
     }
 }

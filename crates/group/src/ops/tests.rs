@@ -117,10 +117,7 @@ fn no_loss_is_accepted_if_the_master_returns_during_the_question() {
     for whole in Group::both(3) {
         let (mut blocked, mut accept) = (whole.clone(), AcceptLoss::default());
         blocked.cards.retain(|id, _| *id == 2);
-        assert!(matches!(
-            step(&mut accept, &blocked),
-            Step::Confirm(Plan { needs_yes: false, .. })
-        ));
+        assert!(matches!(step(&mut accept, &blocked), Step::Confirm(_)));
         assert_eq!(calls(step(&mut accept, &blocked))[0].0, 2);
         assert_refused(step(&mut accept, &whole), "Nothing was changed");
     }
@@ -132,7 +129,7 @@ fn a_shard_is_not_given_up_if_one_of_its_machines_returns() {
     group.health(0).shards.as_mut().unwrap().lead.as_mut().unwrap().slots.0 = vec![(0, 9)];
     group.roster.machines.get_mut(&3).unwrap().place.as_mut().unwrap().shard = Some(ShardId(2));
     let card = group.cards.remove(&3).unwrap();
-    assert!(matches!(step(&mut accept, &group), Step::Confirm(Plan { needs_yes: true, .. })));
+    assert!(matches!(step(&mut accept, &group), Step::Confirm(_)));
     assert_eq!(calls(step(&mut accept, &group))[0].1, Call::Request(Request::Remove(3)));
     group.cards.insert(3, card);
     assert_refused(step(&mut accept, &group), "answers again");

@@ -1,6 +1,6 @@
 //! The findings about one machine. Each text follows its name.
 
-use super::{Finding, State, Status};
+use super::{Finding, State, Status, disks};
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Card, Code, Machine, Vitals, show_id};
 
@@ -56,7 +56,9 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
         found.extend(files(vitals));
     }
     found.extend(disk_space(vitals));
-    found.extend(limping(set, machine));
+    found.extend(disks::slow_disk(set, card));
+    found.extend(disks::in_memory(card));
+    found.extend(limping(set, machine).filter(|_| !disks::has_slow_disk(view, machine)));
     found.extend(memory(set, vitals));
     found.extend(clock(view, vitals));
     found.extend(certificate(vitals));
@@ -80,6 +82,7 @@ pub fn is_impaired(view: &View, machine: &Machine) -> bool {
     let is_unfit = |it: &Vitals| {
         it.is_stopping
             || it.disk_error.is_some()
+            || disks::has_slow_disk(view, machine)
             || limping(set, machine).is_some()
             || memory(set, it).is_some()
             || clock(view, it).is_some()

@@ -9,7 +9,7 @@ use stdx::printable;
 /// The warning about a source that cannot rewrite its configuration file.
 pub fn unsaved_fence(source: &Server) -> String {
     format!(
-        "{source} cannot save the fence, so its restart would lift it. Stop it for good after the cutover."
+        "{source} cannot save the fence, so after a restart it accepts writes until the machines fence it again. Stop it for good after the cutover."
     )
 }
 

@@ -56,6 +56,8 @@ pub enum Request {
     TakeOver(u64, usize),
     /// Stop warning of this possible loss.
     ConfirmLoss(Loss),
+    /// Found a group without data, whatever the archive holds.
+    StartEmpty,
 }
 
 /// What a machine says of itself. Its promise and its roster are on its disk.
@@ -130,6 +132,9 @@ pub struct Offer {
     pub found: Found,
     /// It is about to found a group alone.
     pub is_alone: bool,
+    /// An operator has allowed a group without data beside a backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub starts_empty: bool,
 }
 
 /// One of the group's users, as far as the Sentinel port needs it.
@@ -215,6 +220,7 @@ impl Request {
             }
             Request::Status
             | Request::ConfirmLoss(_)
+            | Request::StartEmpty
             | Request::Verify(_)
             | Request::Cutover(_)
             | Request::TakeOver(..)

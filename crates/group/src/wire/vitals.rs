@@ -27,6 +27,18 @@ pub struct Trust {
     pub chains: Vec<BTreeSet<String>>,
 }
 
+/// How long the fsyncs for which writes wait have lately taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FsyncTimes {
+    /// The mean of a usual second.
+    pub usual_us: u64,
+    /// What one has taken every few seconds.
+    pub frequent_us: u64,
+    /// What one has taken now and then.
+    pub rare_us: u64,
+}
+
 /// Facts only: the verdict decides what they mean.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -38,7 +50,16 @@ pub struct Vitals {
     /// The machines whose disks had failed, as far as it knew, when it began its last test of its own disk.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub disk_tested_after: BTreeSet<Id>,
-    /// The bytes that are free there.
+    /// Present while it gets writes under `appendfsync always`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fsync: Option<FsyncTimes>,
+    /// Its directory is on tmpfs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_memory: bool,
+    /// `physical-host`
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub physical_host: Option<String>,
+    /// The bytes that are free on its disk.
     pub disk_free: Option<u64>,
     /// The size of the AOF after its last rewrite.
     pub rewrite_bytes: u64,

@@ -4,7 +4,7 @@
 //! asks it to take over. Each step happens under all stripe locks, so the log's end cannot move.
 
 use super::Cause;
-use crate::{Change, Ha};
+use crate::{Change, Ha, WriteFault};
 use replication::{FailoverRequest, FailoverState, FailoverStep};
 use role::{Endpoint, Input, RoleMachine};
 use std::sync::atomic::Ordering::Release;
@@ -43,7 +43,9 @@ impl Ha<'_> {
     }
 
     pub(super) fn drive_failover(&self, now: MonoMs) {
-        let step = || self.repl.master.lock().failover_step(now);
+        let has_disk_failed = self.role.ask(RoleMachine::is_switching)
+            && self.plane.write_fault() == Some(WriteFault::DiskError);
+        let step = || self.repl.master.lock().failover_step(now, has_disk_failed);
         if step() == FailoverStep::Wait {
             return;
         }

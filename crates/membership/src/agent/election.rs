@@ -22,6 +22,9 @@ const IMPAIRED_MS: u64 = 3000;
 /// Time for every running node to turn up: replicas reconnect once a second.
 pub(super) const GATHER_MS: u64 = 1500;
 
+/// How long a node that reaches most voters waits for a reading of another clock.
+const CLOCK_MS: u64 = 3000;
+
 #[derive(Debug, Default)]
 pub(super) struct Election {
     pub vacant: Since,
@@ -31,6 +34,8 @@ pub(super) struct Election {
     /// Since when the members, but not the voters, can be reached.
     sealable: Since,
     all_lost: Since,
+    /// Since when only [`Facts::awaits_clock`](super::Facts::awaits_clock) keeps this node from an election.
+    lacks_clock: Since,
     /// The last rival's ballot, and when it has had its time.
     rival: (Ballot, MonoMs),
     attempts: u32,
@@ -143,7 +148,9 @@ impl Agent {
                     || (is_present(member) && !self.cannot_save(member))
             });
         let is_lost = record.members.iter().all(|member| self.is_lost(record, member));
+        let lacks_clock = self.facts.awaits_clock && self.has_quorum();
         let (highest, election) = (self.proposer.highest(), &mut self.election);
+        election.lacks_clock.track(now, lacks_clock);
         election.vacant.track(now, is_vacant);
         election.sealable.track(now, is_sealable);
         election.all_lost.track(now, is_lost);
@@ -248,6 +255,9 @@ impl Agent {
         }
         if self.proposer.tenure().is_some() || election.chosen_until.is_some() {
             return self.is_member();
+        }
+        if election.lacks_clock.0.is_some() && !election.lacks_clock.at_least(now, CLOCK_MS) {
+            return false;
         }
         if !self.is_member() {
             let me = self.proposer.me();

@@ -93,6 +93,8 @@ impl Node {
         if needs_memory && (!worker.has_room || (budget.is_limited() && !fits())) {
             return Admission::refuse("OOM command not allowed when used memory > 'maxmemory'.");
         }
+        let may_write_data =
+            is_write || (may_replicate && flags.contains(Flags::NO_MANDATORY_KEYS));
         let needs_disk = is_write || spec.name == "ping";
         if (needs_disk || may_grow)
             && let Some(error) = self.refuse_for_disk(config, Writer::Command)
@@ -121,6 +123,9 @@ impl Node {
             && let Some(error) = self.refuse_for_replicas(config)
         {
             return Admission::Refuse(error);
+        }
+        if may_write_data && worker.gates_reads && !replica && self.aof.awaits_base() {
+            return Admission::Held(HoldReason::AofBase);
         }
         if is_write && replica && config.replica_read_only {
             if self.role().is_handing_over() {

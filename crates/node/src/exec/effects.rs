@@ -118,7 +118,8 @@ impl Node {
     }
 
     /// Under `appendfsync always` a reply waits for what it shows: a stripe remembers its last
-    /// write, and whoever reads in it depends on that.
+    /// write, and whoever reads in it depends on that. A master in sync mode needs no such wait: it commits only what it has
+    /// fsynced, and a read waits for the commit of its own keys.
     #[cold]
     pub(super) fn note_gate(
         &self,
@@ -141,7 +142,9 @@ impl Node {
             // It has been in all of them.
             seen = self.log.file_position();
         }
-        worker.needs.read = worker.needs.read.max(seen);
+        if !(worker.needs.copies.is_some() && self.in_sync().awaits_fsync()) {
+            worker.needs.read = worker.needs.read.max(seen);
+        }
     }
 
     /// Puts what the command did on the log, under its locks. `command`: see [`Node::append_record`].

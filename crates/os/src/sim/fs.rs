@@ -53,6 +53,7 @@ pub fn metadata(path: &Path) -> Result<Metadata> {
 fn describe(contents: Option<&[u8]>) -> Metadata {
     Metadata {
         modified: None,
+        changed: None,
         len: contents.map_or(0, |bytes| bytes.len() as u64),
         is_file: contents.is_some(),
         is_dir: contents.is_none(),

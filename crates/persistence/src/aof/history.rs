@@ -60,6 +60,8 @@ pub enum Difference {
     Own,
     /// `#+~ id <id>`: the history continues under this replication ID.
     Id([u8; ID_LEN]),
+    /// `#+~ end <id> <offset>`: the history with this ID ends at this offset.
+    End([u8; ID_LEN], u64),
 }
 
 impl Difference {
@@ -68,6 +70,11 @@ impl Difference {
         match line.strip_prefix(b"#+~ ")?.strip_suffix(b"\r\n")? {
             b"own" => Some(Difference::Own),
             [b'i', b'd', b' ', id @ ..] => id.try_into().ok().map(Difference::Id),
+            [b'e', b'n', b'd', b' ', rest @ ..] => {
+                let (id, offset) = rest.split_first_chunk()?;
+                let offset = stdx::parse_u64(offset.strip_prefix(b" ")?)?;
+                (offset <= OFFSET_MAX).then_some(Difference::End(*id, offset))
+            }
             number => stdx::parse_u64(number).map(Difference::Longer),
         }
     }

@@ -150,15 +150,20 @@ impl<R: Read> RdbReader<R> {
         self.parser.src.offset()
     }
 
-    /// What it has passed over so far because only a module could use it, as the rest of a sentence about the file.
-    pub fn left_behind(&self) -> Option<String> {
+    /// What it has passed over so far because only a module could use it, to follow "has" in a sentence about the file.
+    pub fn module_data(&self) -> Option<String> {
         let all = &self.parser.module_data;
-        (!all.is_empty()).then(|| {
-            format!(
-                "has {}, which are left behind, because Redoubt loads no modules.",
-                all.join(" and ")
-            )
-        })
+        (!all.is_empty()).then(|| format!("{}, which only a module can use", all.join(" and ")))
+    }
+
+    /// The error for a file with such data, unless the directive `drop-module-data` is set.
+    pub fn refuse_module_data(&self, is_dropped: bool) -> Result<(), String> {
+        match self.module_data().filter(|_| !is_dropped) {
+            Some(what) => {
+                Err(format!("it has {what}. To load the keys alone, set `drop-module-data yes`"))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Reads and drops everything up to the end.

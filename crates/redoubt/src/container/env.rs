@@ -119,6 +119,7 @@ impl Environment {
                 && !is_known(name)
                 && !is_service_link(name, &vars[*name])
         };
+        env.warnings.extend(vars.keys().filter_map(|name| imported::ignored_module(name)));
         env.unknown = vars.keys().filter(is_unknown).cloned().collect();
         Ok(env)
     }

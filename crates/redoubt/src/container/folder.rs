@@ -14,8 +14,8 @@
 //! It needs no more than the right to read: services may run as different users, and who can't write
 //! another one's files must still see that they are taken.
 
-use rustix::fs::{Access, FlockOperation, access, flock};
-use rustix::io::Errno;
+use os::fs::try_lock;
+use rustix::fs::{Access, access};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
@@ -325,16 +325,6 @@ fn closed(path: &Path, error: &io::Error) -> String {
         own_user(),
         os::sys::reason(error)
     )
-}
-
-fn try_lock(file: &File) -> io::Result<bool> {
-    match flock(file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(true),
-        Err(Errno::WOULDBLOCK) => Ok(false),
-        // Some network file systems have no locks. Names alone still keep most nodes apart there.
-        Err(Errno::NOTSUP | Errno::NOLCK | Errno::NOSYS) => Ok(true),
-        Err(error) => Err(error.into()),
-    }
 }
 
 fn lock(file: &File, patience: Duration) -> io::Result<bool> {

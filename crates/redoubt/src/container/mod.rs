@@ -159,9 +159,6 @@ pub fn settle(
     if identity.name.contains(['\n', '\r']) {
         return Err("REDOUBT_NODE_NAME must be one line.".into());
     }
-    if identity.master {
-        existing::refuse_unread_aof(loaded, &base)?;
-    }
     let claim = folder::claim(&base, &identity)?;
     if !sentinel {
         existing::keep_existing_files(loaded, basic, &claim.dir);
@@ -175,9 +172,6 @@ pub fn settle(
             os::sys::reason(error)
         );
         save_nothing(loaded, sentinel, &trouble)?;
-    }
-    if !sentinel && loaded.config.appendonly {
-        existing::prepare_aof(loaded, basic, &claim.dir)?;
     }
 
     if claim.dir != base {

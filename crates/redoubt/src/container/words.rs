@@ -31,7 +31,9 @@ pub fn plan(words: &[Vec<u8>], sentinel_by_environment: bool) -> Plan {
     let args = rest.to_vec();
     let as_redis = name.strip_prefix(b"valkey-").map(|rest| [b"redis-", rest].concat());
     match as_redis.as_deref().unwrap_or(name) {
-        b"redis-server" | b"redoubt-server" | b"server" => Plan::Node { sentinel: false, args },
+        b"redis-server" | b"redis-stack-server" | b"redoubt-server" | b"server" => {
+            Plan::Node { sentinel: false, args }
+        }
         b"redis-sentinel" | b"redoubt-sentinel" | b"sentinel" => {
             Plan::Node { sentinel: true, args }
         }

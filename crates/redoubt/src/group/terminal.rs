@@ -25,7 +25,7 @@ impl Terminal for Stdio {
         } else {
             self.tell(&text);
         }
-        if self.is_confirmed || !(plan.needs_yes || stdin().is_terminal()) {
+        if self.is_confirmed {
             return Ok(());
         }
         if !stdin().is_terminal() {

@@ -51,6 +51,7 @@ fn restore(options: &Options, path: &Path) -> Result<(), String> {
     let mut command = Command::new(&program);
     command.args([cli::up::CHILD_SUBCOMMAND, &std::process::id().to_string()]).arg(&program);
     command.args(["backup", "restore"]).arg(path).args(["--yes", "--to", &target.to_string()]);
+    command.args(options.config.drop_module_data.then_some("--drop-module-data"));
     command.args(["--user", &login_name(saved.id)]).args(saved.local.tls_args);
     command
         .env("REDISCLI_AUTH", saved.secret)

@@ -364,6 +364,13 @@ impl InSync {
         self.lock().awaited.is_some()
     }
 
+    /// Whether all members have acknowledged the whole log. This node's own fsync may be missing.
+    pub fn is_acknowledged(&self, log: &Log) -> bool {
+        let (state, end) = (self.lock(), log.offset());
+        let has_all = |member| state.acks.values().any(|(id, at)| id == member && *at >= end);
+        state.awaited.iter().flatten().all(has_all)
+    }
+
     /// Whether the whole log is committed.
     pub fn is_drained(&self, log: &Log) -> bool {
         log.offset() < self.frontier.load(SeqCst)

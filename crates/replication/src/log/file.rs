@@ -298,6 +298,12 @@ impl FileLane {
         self.note_bare(format!("#+ping {}\r\n", mark.word()).as_bytes());
     }
 
+    /// A history ends here.
+    pub(super) fn note_end(&mut self, replid: ReplId, offset: u64) {
+        self.note_bare(format!("#+~ end {replid} {offset}\r\n").as_bytes());
+        self.differs = true;
+    }
+
     /// The history continues under another ID.
     pub(super) fn note_id(&mut self, replid: ReplId) {
         self.note_bare(format!("#+~ id {replid}\r\n").as_bytes());

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Cursor, Inner, Log};
+use super::{Cursor, Inner, Log, QuietEnd};
 use crate::replid::{ReplId, ReplIds};
 
 /// How many earlier histories a [`super::Bookmark`] or an archive may belong to.
@@ -37,6 +37,8 @@ pub struct Rebuilt {
     pub public_from: u64,
     /// The archive may lack what follows this offset.
     pub archived: Option<u64>,
+    /// Present on a machine.
+    pub quiet: Option<QuietEnd>,
 }
 
 impl Inner {
@@ -46,12 +48,21 @@ impl Inner {
         }
     }
 
+    fn take_best_known_id(&mut self) {
+        let (own, end) = (self.ids.replid, self.store.end());
+        let best = self.quiet.as_ref().and_then(|it| it.best_known(end)).filter(|id| *id != own);
+        if let Some(id) = best {
+            self.ids = ReplIds::new(id);
+        }
+    }
+
     /// Begins a history that continues the present one.
     fn continue_as(&mut self, replid: ReplId) {
         let offset = self.store.end();
         if self.active {
             self.ancestors.insert(0, (self.ids.replid, offset));
             self.ancestors.truncate(ANCESTORS_MAX);
+            self.file.note_end(self.ids.replid, offset);
         }
         self.ids.shift(replid, offset);
         self.note_id();
@@ -107,6 +118,10 @@ impl Log {
             inner.public_from = if inner.following { end } else { rebuilt.public_from };
             inner.backup.archived = rebuilt.archived;
             inner.extension_bytes = rebuilt.archived.map_or(0, |_| bytes);
+            inner.quiet = rebuilt.quiet;
+            if inner.following {
+                inner.take_best_known_id();
+            }
         });
     }
 
@@ -115,6 +130,7 @@ impl Log {
         self.change(|inner| {
             (inner.ids, inner.ancestors, inner.inherited) =
                 (ReplIds::new(new_replid), Vec::new(), Vec::new());
+            inner.quiet = None;
         });
     }
 
@@ -127,6 +143,7 @@ impl Log {
         self.change(|inner| {
             if let Some(db) = inner.unused_restart() {
                 (inner.ids, inner.selected_db) = (ReplIds::new(inner.ids.replid2), Some(db));
+                inner.take_best_known_id();
                 inner.public_from = inner.public_from.max(if inner.backup.is_expected {
                     inner.store.end()
                 } else {
@@ -181,7 +198,7 @@ impl Log {
     pub fn resume(&self, new_replid: Option<ReplId>) -> bool {
         self.change(|inner| {
             assert!(inner.following, "only a replica resumes");
-            inner.active = true;
+            (inner.active, inner.quiet) = (true, None);
             match new_replid {
                 Some(id) if id != inner.ids.replid => {
                     inner.continue_as(id);
@@ -252,7 +269,13 @@ impl Log {
         argument: i64,
     ) -> Result<Cursor, PartialRefusal> {
         let mut inner = self.lock();
-        let ids = inner.ids;
+        let (ids, offset) =
+            (inner.ids, argument.checked_sub(1).and_then(|o| u64::try_from(o).ok()));
+        // Filler does not say which database is selected after it. A master's next write does.
+        let quiet = inner.quiet.as_ref().filter(|_| !inner.following && !is_follower);
+        if let Some(offset) = offset.filter(|offset| quiet.is_some_and(|it| it.has(id, *offset))) {
+            return inner.cursor_at(offset).ok_or(PartialRefusal::Trimmed);
+        }
         if !ids.replid.matches(id) {
             if id.first() == Some(&b'?') {
                 return Err(PartialRefusal::NoHistory);
@@ -264,7 +287,6 @@ impl Log {
                 return Err(PartialRefusal::BeyondSecondId { limit: ids.second_repl_offset });
             }
         }
-        let offset = argument.checked_sub(1).and_then(|o| u64::try_from(o).ok());
         match offset.filter(|offset| is_follower || *offset >= inner.public_from) {
             Some(offset) if offset > inner.store.end() => Err(PartialRefusal::BeyondEnd),
             Some(offset) => inner.cursor_at(offset).ok_or(PartialRefusal::Trimmed),

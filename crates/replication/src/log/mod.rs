@@ -26,6 +26,7 @@ mod file;
 mod history;
 mod lanes;
 mod marks;
+mod quiet;
 mod record;
 mod store;
 
@@ -37,6 +38,7 @@ pub use cursor::{Cursor, CursorLost, CursorWatch};
 pub use file::{AppliedPart, FileBatch, FileCut, FilePiece, HistoryMark};
 pub use history::{PartialRefusal, Rebuilt};
 pub use marks::{BackupGaps, BackupStatus, Mark};
+pub use quiet::QuietEnd;
 pub use record::{AppendRecord, Origin, Part, Targets};
 pub use store::Chunk;
 
@@ -181,6 +183,8 @@ struct Inner {
     ancestors: Vec<(ReplId, u64)>,
     /// Those before the last restart, as the AOF names them. No bookmark may belong to them, because the AOF keeps no messages.
     inherited: Vec<(ReplId, u64)>,
+    /// Present from a machine's start until it continues a master's stream.
+    quiet: Option<QuietEnd>,
     /// See [`Rebuilt::public_from`].
     public_from: u64,
     active: bool,
@@ -211,6 +215,7 @@ impl Log {
             selected_at: 0,
             ancestors: Vec::new(),
             inherited: Vec::new(),
+            quiet: None,
             public_from: 0,
             active: false,
             following: false,
@@ -767,6 +772,7 @@ impl Inner {
         self.store.reset(offset);
         self.ancestors.clear();
         self.inherited.clear();
+        self.quiet = None;
         (self.backup.archived, self.public_from) = (None, 0);
         self.offset_in_file = 0;
         self.selected_db = None;

@@ -13,8 +13,6 @@ use stdx::class_size;
 const BLOCK_BYTES_MAX: u64 = 64 * 1024;
 /// Blocks of small backlogs are smaller, so that the tail stays near its setting.
 const BLOCK_BYTES_MIN: u64 = 16 * 1024;
-/// Most bytes that one read copies out of the open block, under the lock.
-const COPY_BYTES_MAX: usize = 16 * 1024;
 
 /// What the `Arc` around a sealed block allocates: two counts and the vector.
 const SHARED_BYTES: usize = 2 * size_of::<usize>() + size_of::<Vec<u8>>();
@@ -219,8 +217,8 @@ impl Store {
         }
         let offset = from + done as u64;
         let skip = (offset - self.open_start.min(offset)) as usize;
-        let room = (bytes_max - done).min(COPY_BYTES_MAX);
-        let to = self.open.len().min(skip.saturating_add(room));
+        // All of the open block: under `always`, each part that reaches a replica by itself may cost it an fsync.
+        let to = self.open.len().min(skip.saturating_add(bytes_max - done));
         if offset >= self.open_start && to > skip {
             let bytes = Arc::new(self.open[skip..to].to_vec());
             let len = to - skip;

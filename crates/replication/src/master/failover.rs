@@ -125,8 +125,8 @@ impl MasterSide {
         Ok(())
     }
 
-    /// Looks whether a replica has caught up, or time is over.
-    pub fn failover_step(&self, now: MonoMs) -> FailoverStep {
+    /// Looks whether a replica has caught up, or time is over. A node whose disk has failed does not wait for its own fsync.
+    pub fn failover_step(&self, now: MonoMs, has_disk_failed: bool) -> FailoverStep {
         if self.failover.state != FailoverState::WaitingForSync {
             return FailoverStep::Wait;
         }
@@ -145,7 +145,9 @@ impl MasterSide {
             };
         }
         let members = self.watermarks.in_sync();
-        if members.is_on() && !members.is_drained(&self.log) {
+        let is_drained = members.is_drained(&self.log)
+            || (has_disk_failed && members.is_acknowledged(&self.log));
+        if members.is_on() && !is_drained {
             return FailoverStep::Wait;
         }
         let end = self.log.offset();

@@ -40,9 +40,9 @@ fn it_waits_for_any_replica_that_has_everything() {
     assert_eq!(m.side.failover_request(m.now, request), Err("ERR FAILOVER already in progress."));
     let end = m.log.offset();
     ack(&mut m, 1, end - 1);
-    assert_eq!(m.side.failover_step(m.now), FailoverStep::Wait);
+    assert_eq!(m.side.failover_step(m.now, false), FailoverStep::Wait);
     ack(&mut m, 2, end);
-    let step = m.side.failover_step(m.now);
+    let step = m.side.failover_step(m.now, false);
     let expected = FailoverStep::Switch { host: "10.0.0.2".to_owned(), port: 7002, forced: false };
     assert_eq!(step, expected);
     m.side.failover_begin("10.0.0.2", 7002, false);
@@ -88,16 +88,16 @@ fn time_ends_it_or_forces_it() {
     m.side.failover_request(m.now, request.clone()).unwrap();
     assert_eq!(m.side.poll_timeout().map(|at| at.since(m.now) <= 500), Some(true));
     m.pass(499);
-    assert_eq!(m.side.failover_step(m.now), FailoverStep::Wait);
+    assert_eq!(m.side.failover_step(m.now, false), FailoverStep::Wait);
     // Who drives it asks for the step whenever a timer is due.
     m.now = m.now + 1;
-    assert_eq!(m.side.failover_step(m.now), FailoverStep::TimedOut);
+    assert_eq!(m.side.failover_step(m.now, false), FailoverStep::TimedOut);
     m.side.failover_abort("Replica never caught up before timeout");
     request.force = true;
     m.side.failover_request(m.now, request).unwrap();
     m.now = m.now + 500;
     let expected = FailoverStep::Switch { host: "10.0.0.1".to_owned(), port: 7001, forced: true };
-    assert_eq!(m.side.failover_step(m.now), expected);
+    assert_eq!(m.side.failover_step(m.now, false), expected);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn force_ends_in_time_where_no_port_leads() {
     m.say(1, &["REPLCONF", "listening-port", "70000"]);
     let request = FailoverRequest { force: true, timeout_ms: Some(500), ..to("10.0.0.1", 70_000) };
     m.side.failover_request(m.now, request).unwrap();
-    assert_eq!(m.side.failover_step(m.now + 500), FailoverStep::TimedOut);
+    assert_eq!(m.side.failover_step(m.now + 500, false), FailoverStep::TimedOut);
 }
 
 #[test]

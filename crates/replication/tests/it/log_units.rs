@@ -40,6 +40,17 @@ fn nothing_is_written_before_the_first_replica() {
 }
 
 #[test]
+fn one_read_brings_a_whole_pipeline() {
+    let log = active();
+    let mut cursor = log.cursor_at(0).unwrap();
+    let end = (0..1000).map(|key| set(&log, 0, &key.to_string())).last().unwrap();
+    assert_eq!(
+        log.read(&mut cursor, usize::MAX, &mut Vec::new()),
+        Ok(end.stream_offset() as usize)
+    );
+}
+
+#[test]
 fn select_comes_when_the_database_changes() {
     let log = active();
     let mut cursor = log.cursor_at(0).unwrap();

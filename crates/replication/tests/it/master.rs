@@ -173,6 +173,17 @@ fn old_sync_gets_no_fullresync_line_and_no_time_out() {
 }
 
 #[test]
+fn only_the_first_sync_of_a_new_group_skips_the_delay() {
+    let mut m =
+        Master::new(MasterOptions { syncs_new_group_at_once: true, ..MasterOptions::default() });
+    let (job, ..) = snapshot_asked(&m.handshake(1, "?", "-1")).unwrap();
+    m.start_snapshot(job);
+    m.input(MasterInput::SnapshotEnded { job, length: Some(1) });
+    write(&m, "key");
+    assert!(snapshot_asked(&m.handshake(2, "?", "-1")).is_none());
+}
+
+#[test]
 fn a_diskless_snapshot_waits_for_company() {
     let wait = MasterOptions {
         diskless_sync_delay_ms: 5000,

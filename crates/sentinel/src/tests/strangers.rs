@@ -60,6 +60,12 @@ fn who_was_a_replica_is_put_right() {
     assert!(!orders(true, &info("slave", 'b', 'a', elsewhere)).is_empty());
 }
 
+#[test]
+fn a_replica_that_holds_back_is_put_right_however_old_its_history() {
+    let held = "master_host:first\r\nmaster_port:6379\r\nmaster_link_status:down\r\nmaster_sync_held_back:1\r\n";
+    assert!(!orders(true, &info("slave", 'b', 'b', held)).is_empty());
+}
+
 /// A master that comes back with many keys refuses SLAVEOF until it has read them.
 #[test]
 fn who_loads_its_data_is_told_right_after() {

@@ -27,12 +27,12 @@ impl NodesFile {
             .truncate(false)
             .open(&path)
             .map_err(|error| format!("Can't open {shown} in order to acquire a lock: {error}"))?;
-        locked.try_lock().map_err(|_| {
-            format!(
+        if !locked.try_lock().map_err(|error| format!("Impossible to lock {shown}: {error}"))? {
+            return Err(format!(
                 "Sorry, the cluster configuration file {shown} is already used by a different Redis Cluster node. \
                  Please make sure that different nodes use different cluster configuration files."
-            )
-        })?;
+            ));
+        }
         let text = os::fs::read(&path)
             .map_err(|error| format!("Loading the cluster config from {shown}: {error}"))?;
         let conf = NodesConf::parse(&text).map_err(|error| {
@@ -52,7 +52,7 @@ impl NodesFile {
         let mut locked = self.locked.lock().unwrap_or_else(PoisonError::into_inner);
         // The old handle may be of the same file, so it is closed first.
         *locked = new;
-        if locked.try_lock().is_err() {
+        if !locked.try_lock()? {
             let line = format!("{} is in use by another process", self.path.display());
             crate::log::write(WARNING, &line);
         }

@@ -1,7 +1,6 @@
 //! Files that stop a start.
 
 use super::aof::Files;
-use persistence::aof::is_name_of_part;
 use std::path::{Path, PathBuf};
 
 /// Files without which the node could start.
@@ -16,11 +15,9 @@ pub struct Damage {
 impl Damage {
     /// No part is of use without the others. The manifest goes first, so that no start finds it with only some of them.
     pub(super) fn of_aof(aof: &Files, why: String) -> Damage {
-        let entries = os::fs::read_dir(os::folder().join(&aof.dir)).into_iter().flatten().flatten();
-        let is_part = |name: &[u8]| is_name_of_part(name, &aof.filename) || name == aof.filename;
-        let parts = entries.filter(|entry| is_part(entry.file_name().as_encoded_bytes()));
-        let mut files = vec![os::folder().join(aof.manifest())];
-        files.extend(parts.map(|entry| entry.path()));
+        let single = Some(aof.part(&aof.filename)).filter(|it| os::fs::metadata(it).is_ok());
+        let files = [aof.manifest()].into_iter().chain(aof.parts()).chain(single);
+        let files = files.map(|path| os::folder().join(path)).collect();
         Damage { files, why }
     }
 

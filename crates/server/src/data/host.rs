@@ -30,7 +30,7 @@ use replication::{ConnId, JobId, RdbFilter, Transport};
 use runtime::state_file;
 use std::cell::Cell;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use structures::Entry;
 
@@ -64,6 +64,8 @@ pub struct Tools {
     pub(super) settings_file: OnceLock<PathBuf>,
     pub(super) set_aside: SetAside,
     pub(super) rdb: super::rdb_file::RdbFile,
+    /// Another server had the AOF of this directory at the start.
+    pub(super) shares_dir: AtomicBool,
     pub(super) digests: Digests,
     /// Present under `redoubt node`.
     pub(super) supervisor: Option<Supervisor>,
@@ -95,6 +97,7 @@ impl Tools {
             settings_file: OnceLock::new(),
             set_aside,
             rdb: Default::default(),
+            shares_dir: AtomicBool::new(false),
             digests: Digests::default(),
             supervisor,
         }
@@ -242,6 +245,10 @@ impl StorageHost for ProcessHost {
     fn save(&self) -> Result<(), String> {
         // Why a file could not be written is for the log alone, as in Redis.
         self.0.save_and_wait().map_err(|why| if why == SAVING { why } else { "ERR".into() })
+    }
+
+    fn save_without_keys(&self) {
+        super::snapshot::save_without_keys(&self.0.shared().node, &self.0);
     }
 
     fn bgsave(&self, schedule: bool) -> Result<Bgsave, String> {

@@ -111,8 +111,11 @@ pub fn load_front<R: Read>(
         read(node, &mut reader, how, store)
     })
     .map_err(|text| for_log(node, text))?;
+    reader.refuse_module_data(node.settings().config.drop_module_data)?;
     say_loaded(&report);
-    reader.left_behind().iter().for_each(|what| crate::log::warning(&format!("The RDB {what}")));
+    if let Some(what) = reader.module_data() {
+        crate::log::warning(&format!("The RDB has {what}. Only the keys are loaded."));
+    }
     node.persistence().note_loaded_keys(report.keys, report.expired);
     Ok((report, reader))
 }
@@ -150,6 +153,7 @@ pub fn validate(node: &Node, input: impl Read) -> Result<(), String> {
         }
     }
     report.selected_db(node)?;
+    reader.refuse_module_data(node.settings().config.drop_module_data)?;
     node.scripts().validate_libraries(&report.functions).map_err(|why| {
         format!("Failed creating the functions library: {}", String::from_utf8_lossy(&why))
     })

@@ -17,6 +17,7 @@ pub mod load;
 mod masters;
 pub mod memory;
 mod moved;
+pub mod newest;
 mod oom;
 mod rdb_file;
 mod role_file;
@@ -206,6 +207,16 @@ fn build(
         crate::log::write(WARNING, &text);
     }
     let workers = worker_count(&config);
+    // The port comes first: a second start of the same server fails there.
+    let listeners = listen::all(&config)?;
+    let access = match supervisor {
+        Some(_) => aof::default::Access::Free,
+        None => {
+            let is_given = loaded.given.contains_key("appendonly");
+            aof::default::settle(&mut config, is_given)?
+        }
+    };
+    let keeps = startup::Keeps::of(&config, loaded.given.contains_key("appendonly"));
 
     let (polls, mailboxes): (Vec<_>, Vec<_>) =
         (0..workers).map(|_| worker::poll_and_mailbox()).collect::<Result<_, _>>()?;
@@ -239,6 +250,7 @@ fn build(
         log: Arc::clone(&log),
     });
     memory::read_limit(&node);
+    node.ha().set_awaits_clock(tools.supervisor.is_some());
     let now = stdx::MonoMs(started.elapsed().as_millis() as u64);
     let master = MasterSide::new(
         now,
@@ -259,7 +271,6 @@ fn build(
     title::show(&config, false, tools.file.path.as_deref());
     crate::crash::describe(&node);
 
-    let listeners = listen::all(&config)?;
     shared.listening.note(&listeners);
     let managed = tools.supervisor.as_ref().and_then(|it| it.cluster.clone());
     let bus = config.cluster_enabled.then(|| Bus::open(&node, &config, managed)).transpose()?;
@@ -304,6 +315,8 @@ fn build(
         shared: Arc::clone(&shared),
         tools: Arc::clone(&tools),
         config: config.clone(),
+        access,
+        keeps,
         link_poll,
         link_waker,
         link_index: workers,
@@ -345,6 +358,8 @@ struct Startup {
     shared: Arc<Shared>,
     tools: Arc<Tools>,
     config: Config,
+    access: aof::default::Access,
+    keeps: startup::Keeps,
     link_poll: Poll,
     link_waker: Arc<Waker>,
     link_index: usize,
@@ -361,8 +376,13 @@ impl Startup {
         if self.tools.supervisor.as_ref().is_some_and(|it| it.has_backup) {
             node.log().expect_backup();
         }
+        let (claim, shares_dir) = match self.access {
+            aof::default::Access::Own(claim) => (Some(claim), false),
+            other => (None, matches!(other, aof::default::Access::Taken)),
+        };
+        self.tools.shares_dir.store(shares_dir, std::sync::atomic::Ordering::Relaxed);
         let Found { manifest, chain, data, restored } =
-            startup::load(&node, &mut worker, config, &self.tools, self.sync.file())?;
+            startup::load(&node, &mut worker, config, &self.tools, self.sync.file(), self.keeps)?;
         if self.tools.supervisor.is_some() {
             // The last shutdown has saved it in place of an AOF.
             let stood_in =
@@ -385,8 +405,16 @@ impl Startup {
         }
         let mut writer =
             aof::Writer::new(Arc::clone(&node), Arc::clone(&self.tools), files, manifest);
-        if config.appendonly {
-            writer.open_at_start(chain)?;
+        let rdb = aof::covers::Digest::of(config.dbfilename.as_path()).ok();
+        writer.list_at_start(claim, rdb, chain.is_some());
+        let may_wait = chain.is_none() && aof::is_implied(&node);
+        match config.appendonly.then(|| writer.open_at_start(chain)) {
+            // Redis would start on a disk that has no space for a second copy.
+            Some(Err(why)) if may_wait => {
+                crate::log::warning(&format!("{why}. The server starts, and tries again later."));
+                self.tools.restart_aof();
+            }
+            result => result.unwrap_or(Ok(()))?,
         }
         runtime::spawn("aof", {
             let node = Arc::clone(&node);

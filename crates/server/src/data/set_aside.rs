@@ -19,6 +19,7 @@ const DIVERGED: &str = "diverged";
 const DAMAGED: &str = "damaged";
 const FOUND: &str = "found";
 const SOURCE: &str = "source";
+const UNLOADED: &str = "unloaded";
 
 /// Why a full sync must not simply overwrite the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,20 +162,32 @@ impl SetAside {
         Ok(dir)
     }
 
+    /// Moves data files that a start has passed over, and would overwrite. Returns their new directory. They are not listed,
+    /// because they are older than the data.
+    pub fn keep_unloaded(&self, files: &[PathBuf]) -> io::Result<PathBuf> {
+        let (aside, dir) = self.move_to_next(UNLOADED, files)?;
+        aside.prune(UNLOADED, &dir);
+        Ok(dir)
+    }
+
+    /// Makes a new entry of files. It is beside them if they are on another disk, as the AOF's directory may be.
+    fn move_to_next(&self, cause: &str, files: &[PathBuf]) -> io::Result<(SetAside, PathBuf)> {
+        let keep_in = |dir: PathBuf| {
+            let aside = SetAside { dir, ..SetAside::default() };
+            let entry = aside.next(cause);
+            create_dir(&aside.dir).and_then(|()| move_into(&entry, files)).map(|()| (aside, entry))
+        };
+        match keep_in(self.dir.clone()) {
+            Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+                keep_in(files[0].with_file_name("set-aside"))
+            }
+            result => result,
+        }
+    }
+
     /// Moves files that somebody else has put in place of this node's.
     pub fn keep_found(&self, files: &[PathBuf]) -> io::Result<()> {
-        let keep_in = |aside: &SetAside| {
-            let dir = aside.next(FOUND);
-            create_dir(&aside.dir).and_then(|()| move_into(&dir, files)).map(|()| dir)
-        };
-        let dir = match keep_in(self) {
-            // The AOF's directory may be on another disk.
-            Err(error) if error.kind() == ErrorKind::CrossesDevices => keep_in(&SetAside {
-                dir: files[0].with_file_name("set-aside"),
-                ..SetAside::default()
-            })?,
-            result => result?,
-        };
+        let (_, dir) = self.move_to_next(FOUND, files)?;
         self.refresh();
         let names = Vec::from_iter(files.iter().map(|path| path.display().to_string())).join(", ");
         crate::log::warning(&format!(

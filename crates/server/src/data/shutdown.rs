@@ -61,7 +61,7 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
 
     let config = node.shared_settings().config.clone();
     let mono = || node.now().mono();
-    let saves = wants_save(tools, how) && !has_whole_aof(node);
+    let saves = wants_save(tools, how) && !may_skip_rdb(node);
     let facts = ShutdownFacts {
         cause: by,
         is_immediate: how.now,
@@ -112,7 +112,7 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
         (how, ShutdownHow { force: insists || (how.force && !tools.aof.is_lost(node)), ..how });
     let stopped = super::sync::Stopped::note(node);
     let follows = node.is_replica() && node.repl().is_link_up();
-    let has_other_copy = handed_over || has_whole_aof(node) || follows;
+    let has_other_copy = handed_over || may_skip_rdb(node) || follows;
     if !finish_files(tools, number, how, plan.save_until(has_other_copy)) {
         crate::log::write(
             WARNING,
@@ -222,6 +222,11 @@ fn wants_save(tools: &Tools, how: ShutdownHow) -> bool {
 /// Whether the AOF has all data: it has its base, and no write to it is failing.
 fn has_whole_aof(node: &Node) -> bool {
     node.aof().state() == node::AofState::On && node.aof().error().is_none()
+}
+
+/// Redis with the same settings would not load an AOF that nobody has asked for, so that does not replace the RDB.
+fn may_skip_rdb(node: &Node) -> bool {
+    has_whole_aof(node) && !super::aof::is_implied(node)
 }
 
 /// Whether a shutdown without SAVE or NOSAVE writes an RDB. Besides save points, that stands in for the AOF where the next start

@@ -9,7 +9,6 @@ use super::cache::{SyncedFile, Wanted};
 use super::cores::{self, Work};
 
 use super::host::Tools;
-use super::rdb_file::RdbFile;
 use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
 use keyspace::{PassEncoder, SlotBits};
@@ -55,7 +54,7 @@ pub enum Job {
     /// The process ends: what ran before it was given up, and has left no files. With true the data set
     /// is saved.
     Last(bool, Sender<Result<(), String>>),
-    /// See [`RdbFile::remove_spare`].
+    /// See [`super::rdb_file::RdbFile::remove_spare`].
     RemoveSpare,
     /// A digest of the data.
     Digest(digest::Order),
@@ -101,14 +100,14 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
         match job {
             Job::Rewrite(generation) => rewrite(&shared.node, &tools.aof, generation),
             Job::Background => {
-                background(&shared.node, &tools.rdb);
+                background(&shared.node, tools);
             }
-            Job::Emptied => save_emptied(&shared.node, &tools.rdb),
-            Job::Wait(answer) => save_for(&shared.node, &tools.rdb, &answer),
+            Job::Emptied => save_emptied(&shared.node, tools),
+            Job::Wait(answer) => save_for(&shared.node, tools, &answer),
             Job::Last(save, answer) => {
                 shared.node.persistence().cancel_snapshots(false);
                 if save {
-                    save_for(&shared.node, &tools.rdb, &answer);
+                    save_for(&shared.node, tools, &answer);
                 } else {
                     let _ = answer.send(Ok(()));
                 }
@@ -128,8 +127,8 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
     }
 }
 
-fn save_for(node: &Node, rdb: &RdbFile, answer: &Sender<Result<(), String>>) {
-    let result = save_to_file(node, rdb);
+fn save_for(node: &Node, tools: &Tools, answer: &Sender<Result<(), String>>) {
+    let result = save_to_file(node, tools);
     if let Err(why) = &result {
         crate::log::write(WARNING, why);
     }
@@ -138,11 +137,11 @@ fn save_for(node: &Node, rdb: &RdbFile, answer: &Sender<Result<(), String>>) {
 }
 
 /// The save that a FLUSHALL is owed, unless the command's own has done it meanwhile.
-fn save_emptied(node: &Node, rdb: &RdbFile) {
+fn save_emptied(node: &Node, tools: &Tools) {
     let state = node.persistence();
     let start = state.save_start();
     if state.has_unsaved_flush()
-        && let Err(why) = save_to_file(node, rdb)
+        && let Err(why) = save_to_file(node, tools)
     {
         crate::log::write(WARNING, &why);
         // Who has turned saving off since wants no further tries.
@@ -152,7 +151,41 @@ fn save_emptied(node: &Node, rdb: &RdbFile) {
     }
 }
 
-fn background(node: &Node, rdb: &RdbFile) {
+/// Replaces the RDB by one that has only the functions. That needs no pass, so any thread can do it after a FLUSHALL. The flush is
+/// still owed its save, which adds the keys that were written since.
+pub fn save_without_keys(node: &Node, tools: &Tools) {
+    let (config, state) = (&node.shared_settings().config, node.persistence());
+    let temp = os::folder().join(format!(
+        "temp-flush-{:x}-{}.rdb",
+        super::random_seed(),
+        os::process::id()
+    ));
+    let is_replaced = watch_for_full_sync(node);
+    let save = || {
+        let options = EncodeOptions { version: VERSION_DEFAULT, compress: false };
+        let mut stream = RdbStream::new(os::fs::File::create(&temp)?, options, config.rdbchecksum);
+        write_aux(node, &mut stream, None, None)?;
+        node.function_sources().iter().try_for_each(|source| stream.function(source))?;
+        stream.finish()?.0.sync_all()?;
+        let path = os::folder().join(config.dbfilename.as_path());
+        let is_due = || state.has_unsaved_flush() && !is_replaced();
+        let rename = || match is_due() {
+            true => tools.rdb.replace(&temp, &path),
+            false => Err(io::ErrorKind::Interrupted.into()),
+        };
+        match tools.name_rdb(&temp, rename) {
+            Err(_) if !is_due() => os::fs::remove_file(&temp),
+            result => result,
+        }
+    };
+    if let Err(error) = save() {
+        let _ = os::fs::remove_file(&temp);
+        let why = os::sys::reason(&error);
+        crate::log::warning(&format!("The RDB still has the keys that FLUSHALL removed: {why}"));
+    }
+}
+
+fn background(node: &Node, tools: &Tools) {
     let state = node.persistence();
     let started = node.now();
     crate::log::write(NOTICE, "Background saving started");
@@ -160,7 +193,7 @@ fn background(node: &Node, rdb: &RdbFile) {
     let start = state.save_start();
     let is_void = || state.flushed_since(start) || state.replaced_since(start);
     let result =
-        save_unless(node, rdb, Wanted::SomeDay, &is_void, &|| state.due_save().note_begun(node));
+        save_unless(node, tools, Wanted::SomeDay, &is_void, &|| state.due_save().note_begun(node));
     // It may have failed before its cut.
     state.due_save().note_begun(node);
     let secs = (node.now().mono_us - started.mono_us) / 1_000_000;
@@ -178,8 +211,8 @@ pub fn temp_file() -> PathBuf {
 }
 
 /// Writes the data set to `dbfilename` in `dir`, by way of a file beside it.
-pub fn save_to_file(node: &Node, rdb: &RdbFile) -> Result<(), String> {
-    save_unless(node, rdb, Wanted::Soon, &watch_for_full_sync(node), &|| {})
+pub fn save_to_file(node: &Node, tools: &Tools) -> Result<(), String> {
+    save_unless(node, tools, Wanted::Soon, &watch_for_full_sync(node), &|| {})
 }
 
 /// Tells whether the data of this moment were given up for a master's, whose file they must not replace.
@@ -191,7 +224,7 @@ pub fn watch_for_full_sync(node: &Node) -> impl Fn() -> bool {
 /// `begun` is called behind the cut.
 fn save_unless(
     node: &Node,
-    rdb: &RdbFile,
+    tools: &Tools,
     wanted: Wanted,
     is_void: &dyn Fn() -> bool,
     begun: &dyn Fn(),
@@ -204,10 +237,11 @@ fn save_unless(
     let state = node.persistence();
     let start = state.save_start();
     let result = write_file(node, &temp, wanted, is_void, begun).and_then(|dirty| {
-        let renamed = state.while_renaming(|| match is_void() {
+        let rename = || match is_void() {
             true => Err(io::Error::other("the data set was replaced")),
-            false => rdb.replace(&temp, &path),
-        });
+            false => tools.rdb.replace(&temp, &path),
+        };
+        let renamed = tools.name_rdb(&temp, || state.while_renaming(rename));
         renamed.map(|()| dirty)
     });
     match result {

@@ -1,13 +1,10 @@
-//! Files that a start finds and does not load: half-written snapshots of processes that were killed, and parts of an
-//! append-only file that has no manifest.
+//! Half-written snapshots of processes that were killed.
 //!
 //! Each snapshot has the number of its process in its name, so no later one writes over it. Redis leaves them, and a server that is
 //! killed during every save, for want of memory, fills its disk.
 
-use crate::log::{NOTICE, WARNING};
+use crate::log::NOTICE;
 use os::fs::File;
-use os::sys;
-use persistence::aof::{Manifest, is_name_of_part};
 use std::path::Path;
 
 /// Removes those in a folder. For a start, before this process has written any.
@@ -21,44 +18,6 @@ pub fn remove(folder: &Path) {
             crate::log::write(NOTICE, &text);
         }
     }
-}
-
-/// Renames the parts of an append-only file that its manifest omits, if new ones are about to take their names. A process that
-/// died before its first manifest leaves such parts, and so do a restore that forgot it and a truncated one. `unix`: seconds.
-pub fn set_parts_aside(
-    folder: &Path,
-    filename: &[u8],
-    manifest: &Manifest,
-    unix: i64,
-) -> Result<(), String> {
-    if !manifest.incrs.is_empty() {
-        return Ok(());
-    }
-    let entries: Vec<_> = os::fs::read_dir(folder).into_iter().flatten().flatten().collect();
-    for entry in entries {
-        let is_empty = entry.metadata().is_ok_and(|metadata| metadata.len() == 0);
-        let name = entry.file_name().into_encoded_bytes();
-        let is_listed = manifest.files().chain(&manifest.history).any(|info| info.name == name);
-        if is_empty || is_listed || !is_name_of_part(&name, filename) {
-            continue;
-        }
-        // A start that fails is tried again within the second.
-        let path = entry.path();
-        let mut names = (unix..).map(|number| path.with_added_extension(format!("{number}.bak")));
-        let aside = names
-            .find(|name| !os::fs::exists(name).unwrap_or(false))
-            .expect("not all numbers are taken");
-        let (old, new) = (path.display(), aside.display());
-        os::fs::rename(&path, &aside).map_err(|error| {
-            format!("{old} is in no manifest, and can't be renamed: {}", sys::reason(&error))
-        })?;
-        let what = if manifest.is_empty() { "no" } else { "an incomplete" };
-        let text = format!(
-            "The append-only file has {what} manifest, so {old} is not loaded. It is kept as {new}. To load it, stop this server and restore the AOF files and their manifest."
-        );
-        crate::log::write(WARNING, &text);
-    }
-    Ok(())
 }
 
 fn is_left_over(path: &Path) -> bool {
@@ -78,6 +37,7 @@ fn process_of(name: &str) -> Option<u32> {
         Some((_, Some((unix, pid)))) => {
             (unix.len() == 10 && number(unix).is_some()).then_some(pid)?
         }
+        Some((name, None)) if name.starts_with("flush-") => name.rsplit('-').next()?,
         Some((name, None)) => name.strip_prefix("repl-").unwrap_or(name),
         None => name.strip_prefix("rewriteaof-bg-")?.strip_suffix(".aof")?,
     };
@@ -97,9 +57,13 @@ fn ends_as_rdb(path: &Path) -> std::io::Result<bool> {
 mod tests {
     #[test]
     fn names() {
-        for name in
-            ["temp-7.rdb", "temp-1700000000.7.rdb", "temp-repl-7.rdb", "temp-rewriteaof-bg-7.aof"]
-        {
+        for name in [
+            "temp-7.rdb",
+            "temp-1700000000.7.rdb",
+            "temp-repl-7.rdb",
+            "temp-flush-1f-7.rdb",
+            "temp-rewriteaof-bg-7.aof",
+        ] {
             assert_eq!(super::process_of(name), Some(7), "{name}");
         }
         for name in [

@@ -61,7 +61,7 @@ impl VotesFile {
                     .create(true)
                     .truncate(false)
                     .open(path.with_extension("lock"))?;
-                self.locked = lock.try_lock().is_ok().then(|| (path.clone(), lock));
+                self.locked = lock.try_lock()?.then(|| (path.clone(), lock));
             }
         }
         Ok(self.locked.as_ref().map(|(path, _)| path.clone()))

@@ -73,7 +73,7 @@ pub fn source(loaded: &Loaded, file: &ConfigFile) -> Result<Source, Refusal> {
 /// Locks a file; nothing if somebody else has it.
 fn own(path: &Path) -> Option<File> {
     let file = File::options().read(true).write(true).open(path).ok()?;
-    file.try_lock().is_ok().then_some(file)
+    file.try_lock().ok()?.then_some(file)
 }
 
 fn dir_of(loaded: &Loaded) -> PathBuf {

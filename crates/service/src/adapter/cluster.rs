@@ -238,6 +238,10 @@ impl Adapter for Cluster {
                     log::warning("Taking over, because no replica reaches the master's data port.")
                 })
                 .is_ok(),
+            ClusterAction::Relieve => node
+                .call_cluster(|machine, now| machine.failover(now, FailoverKind::Agreed))
+                .inspect(|()| log::warning("Taking over, because the master's disk is slow."))
+                .is_ok(),
             ClusterAction::Obey(order) => obey(node, order).inspect(|()| if let Order::Adopt(slots) = order {
     let advice = group::verdict::restore_advice(slots, asked_at);
     log::warning(&format!("This shard takes over the slots of a lost shard, without their keys. {advice}"));

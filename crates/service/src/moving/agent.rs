@@ -29,6 +29,8 @@ pub enum Job {
         copies_users: bool,
     },
     Run(Task, Box<Attempt>),
+    /// Fence the process that this finished attempt names.
+    FenceAgain(Box<Attempt>),
 }
 
 pub enum News {
@@ -36,6 +38,7 @@ pub enum News {
     Seen(Result<Report, String>, Carried, bool),
     /// The attempt's ticket, and the task with its result.
     Done(u64, Task, Result<Done, String>),
+    FencedAgain(Result<Done, String>),
 }
 
 pub struct Agent {
@@ -57,6 +60,7 @@ impl Agent {
                         Err(why) => News::Seen(Err(why), Carried::default(), is_gone),
                     }
                 }
+                Job::FenceAgain(attempt) => News::FencedAgain(self.perform(Task::Fence, &attempt)),
                 Job::Run(task, attempt) => {
                     News::Done(attempt.ticket, task, self.perform(task, &attempt))
                 }

@@ -1,13 +1,10 @@
 //! Which of a Redis directory's files hold its newest data.
 
 use config::Config;
-use os::fs::{self, File};
-use std::io::{self, Read};
+use os::fs;
+use server::data::newest::{self, Kind, Stored};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-/// An AOF whose last write precedes a snapshot by more may have been turned off. If it was not, the RDB has the same data.
-const ABANDONED: Duration = Duration::from_secs(60);
 
 fn has_extension(path: &Path, extension: &str) -> bool {
     path.extension().is_some_and(|it| it == extension)
@@ -23,30 +20,11 @@ fn listed(dir: &Path, extension: &str) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).filter(|path| has_extension(path, extension)).collect()
 }
 
-fn modified(path: &Path) -> Option<Duration> {
-    fs::metadata(path).ok()?.modified()
-}
-
-fn last_write(aof: &Path) -> Option<Duration> {
-    let parts = [listed(aof, "aof"), listed(aof, "rdb")].concat();
-    parts.iter().filter_map(|part| modified(part)).max().or(modified(aof))
-}
-
-/// When a snapshot began, at the latest. The file's own time changes when it is copied.
-fn snapshot_time(rdb: &Path) -> Option<Duration> {
-    const FIELD: &[u8] = b"\x05ctime\xc2";
-    let mut head = Vec::new();
-    File::open(rdb).ok()?.take(512).read_to_end(&mut head).ok()?;
-    let stored =
-        head.windows(FIELD.len() + 4).find_map(|it| it.strip_prefix(FIELD)?.try_into().ok());
-    let began = stored.map(|bytes| Duration::from_secs(u64::from(u32::from_le_bytes(bytes)) + 1));
-    began.into_iter().chain(modified(rdb)).min()
-}
-
 fn aof_in(dir: &Path, config: &Config) -> Option<PathBuf> {
     let (parts, single) =
         (dir.join(config.appenddirname.as_path()), dir.join(config.appendfilename.as_path()));
-    let has_parts = fs::read_dir(&parts).is_ok_and(|mut entries| entries.next().is_some())
+    let is_part = |it: fs::DirEntry| !has_extension(&it.path(), "covers");
+    let has_parts = fs::read_dir(&parts).is_ok_and(|entries| entries.flatten().any(is_part))
         || (fs::read_dir(&parts).is_err() && fs::metadata(&parts).is_ok());
     has_parts.then_some(parts).or(fs::metadata(&single).ok().map(|_| single))
 }
@@ -58,8 +36,8 @@ pub fn has_data(dir: &Path, config: &Config) -> bool {
         || ["rdb", "aof"].into_iter().any(|extension| !listed(dir, extension).is_empty())
 }
 
-/// The file or manifest to load for `path`. `is_aof_given`: the options say whether there is an AOF, as they would to Redis.
-pub fn pick(path: &Path, config: &Config, is_aof_given: bool) -> io::Result<PathBuf> {
+/// The file or manifest to load for `path`: the newer one, unless the machine keeps no AOF.
+pub fn pick(path: &Path, config: &Config) -> io::Result<PathBuf> {
     if !fs::metadata(path)?.is_dir() {
         return Ok(path.into());
     }
@@ -68,13 +46,10 @@ pub fn pick(path: &Path, config: &Config, is_aof_given: bool) -> io::Result<Path
         return Ok(manifest.clone());
     }
     let rdb = Some(path.join(config.dbfilename.as_path())).filter(|rdb| fs::metadata(rdb).is_ok());
-    let prefers_rdb = |aof: &Path, rdb: &Path| {
-        if is_aof_given { !config.appendonly } else { is_abandoned(aof, rdb) }
-    };
+    let prefers_rdb =
+        || !config.appendonly || Stored::in_dir(path, config).newest_with_aof() == Kind::Rdb;
     match (aof_in(path, config), rdb) {
-        (Some(aof), rdb) if rdb.as_ref().is_none_or(|rdb| !prefers_rdb(&aof, rdb)) => {
-            pick(&aof, config, is_aof_given)
-        }
+        (Some(aof), rdb) if rdb.is_none() || !prefers_rdb() => pick(&aof, config),
         (_, Some(rdb)) => Ok(rdb),
         (_, None) => Err(io::Error::other(format!(
             "it holds neither {} nor exactly one AOF manifest. Name the file in --from, or set dbfilename",
@@ -83,8 +58,16 @@ pub fn pick(path: &Path, config: &Config, is_aof_given: bool) -> io::Result<Path
     }
 }
 
-fn is_abandoned(aof: &Path, rdb: &Path) -> bool {
-    last_write(aof).is_some_and(|written| Some(written + ABANDONED) < snapshot_time(rdb))
+/// A container that shares its volume keeps its files in `node-N`. Returns such a directory if its data may be newer than that of
+/// `dir` itself.
+pub fn newer_subdirectory(dir: &Path, config: &Config) -> Option<PathBuf> {
+    let is_nodes =
+        |name: &str| name.strip_prefix("node-").is_some_and(|n| n.parse::<u32>().is_ok());
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let others = entries.filter(|it| it.file_name().to_str().is_some_and(is_nodes));
+    let is_newer = |other: &PathBuf| !newest::has_all_of(dir, other, config);
+    let others = others.map(|it| it.path()).filter(|it| has_data(it, config)).filter(is_newer);
+    others.max_by_key(|it| newest::last_write(it, config))
 }
 
 /// Why the file that [`pick`] has returned may lack the newest data.
@@ -102,7 +85,7 @@ pub fn why_outdated(file: &Path, config: &Config) -> Option<String> {
         Some(aof)
             if aof != file
                 && !has_extension(file, "manifest")
-                && last_write(&aof) > snapshot_time(file) =>
+                && is_older_than_aof(file, dir, config) =>
         {
             ("is older than the AOF", aof)
         }
@@ -113,4 +96,9 @@ pub fn why_outdated(file: &Path, config: &Config) -> Option<String> {
         "It has loaded {file}, which {what} {better}, so WRITES MAY BE MISSING. To load that AOF, found the group again in empty \
          directories, with the AOF in --from."
     ))
+}
+
+fn is_older_than_aof(rdb: &Path, dir: &Path, config: &Config) -> bool {
+    let dbfilename = rdb.file_name().unwrap_or_default().as_encoded_bytes().into();
+    Stored::in_dir(dir, &Config { dbfilename, ..config.clone() }).has_later_aof()
 }

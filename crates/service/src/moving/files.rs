@@ -58,7 +58,9 @@ impl Parts {
                     ReadOptions { checksum: options.config.rdbchecksum, ..Default::default() };
                 let mut rdb = RdbReader::new(File::open(path)?, read);
                 rdb.skip_to_end().map_err(|error| invalid(error.to_string()))?;
-                left_behind = rdb.left_behind();
+                rdb.refuse_module_data(options.config.drop_module_data).map_err(invalid)?;
+                left_behind =
+                    rdb.module_data().map(|what| format!("has {what}. Only the keys are loaded."));
                 let (offset, (file, ahead)) = (rdb.offset(), rdb.into_parts());
                 AofReader::behind(file, ahead, offset)
             } else {
@@ -107,7 +109,7 @@ fn check_commands(reader: &mut AofReader<File>) -> Result<(), String> {
 
 /// The RDB, AOF or manifest that `--from` means.
 pub fn chosen(path: &Path, options: &Options) -> io::Result<PathBuf> {
-    choice::pick(&locate(path, options), &options.config, options.given.contains(&"appendonly"))
+    choice::pick(&locate(path, options), &options.config)
 }
 
 /// Why the source may lack the newest data of the server that wrote it.
@@ -121,9 +123,18 @@ pub fn why_outdated(path: &Path, options: &Options) -> Option<String> {
 }
 
 /// Whether `adopt` finds something. After `has_started`, an earlier attempt may have set the files aside.
-pub fn can_adopt(options: &Options, has_started: bool) -> bool {
-    let has_data = |dir: PathBuf| choice::has_data(&dir, &options.config);
-    has_data(options.dir()) || (has_started && has_data(options.dir().join(EARLIER_DIR)))
+pub fn can_adopt(options: &Options, has_started: bool) -> Result<bool, String> {
+    let (dir, config) = (options.dir(), &options.config);
+    if let Some(other) = choice::newer_subdirectory(&dir, config) {
+        let [own, other] = [&dir, &other].map(|it| topology::printable(&it.to_string_lossy()));
+        let why = format!(
+            "{other} holds the data of another node that shared this volume, which may be newer. If that node was the last \
+             master, add --dir {other}. Otherwise replace --adopt with --from {own}"
+        );
+        return Err(refusal(&dir, &why, options));
+    }
+    let has_data = |dir: &Path| choice::has_data(dir, config);
+    Ok(has_data(&dir) || (has_started && has_data(&dir.join(EARLIER_DIR))))
 }
 
 pub fn refusal(path: &Path, why: &str, options: &Options) -> String {

@@ -44,6 +44,8 @@ pub struct Follower {
     report: Result<Report, String>,
     /// The source's process, once most machines have confirmed that no cutover has ended the move.
     process: Option<(SocketAddr, String)>,
+    /// The run ID with which the former source was last seen to refuse writes.
+    fenced_process: String,
     /// The ticket of the roster's attempt, and this process's part in it.
     cutover: Option<(u64, Cutover)>,
     route: Route,
@@ -113,6 +115,7 @@ impl Follower {
             look_at: Some(MonoMs(0)),
             report: Err(unasked.clone()),
             process: None,
+            fenced_process: String::new(),
             cutover: None,
             route: Route::Source,
             hurries_until: MonoMs(0),

@@ -84,11 +84,10 @@ fn choose<'a>(
     Ok(carried)
 }
 
-/// The machines' own options win. Persistence and replication stay the group's, unless the source's are stricter.
+/// The machines' own options win. Persistence and replication stay the group's.
 fn comes_along(row: &Directive, value: &str, options: &Options) -> bool {
     match row.name {
         _ if !row.is_shared() || options.given.contains(&row.name) => false,
-        "appendfsync" => value == "always",
         "maxmemory" => {
             value.parse().is_ok_and(|bytes| super::memory_shortage(bytes, options).is_none())
         }
@@ -180,9 +179,6 @@ mod tests {
             Vec::from_iter(carry("--timeout 0", "off", config).unwrap().directives.into_keys())
         };
         assert_eq!(names(&config), ["maxmemory-policy"]);
-        assert_eq!(
-            names(&[("appendfsync", "always"), ("maxmemory", "9000000")]),
-            ["appendfsync", "maxmemory"]
-        );
+        assert_eq!(names(&[("appendfsync", "always"), ("maxmemory", "9000000")]), ["maxmemory"]);
     }
 }

@@ -124,3 +124,33 @@ impl Operator {
         }
     }
 }
+
+/// Lets machines without a group found an empty one beside their archive, and waits until they have.
+pub fn start_empty(
+    seeds: &[Address],
+    access: &super::Access,
+    timeout_secs: u64,
+) -> Result<String, String> {
+    use group::wire::Request;
+    let asked = seeds.iter().map(|at| Ok((at, access.ask(at, &Request::StartEmpty)?)));
+    let mut failure = "No machine answers.".to_owned();
+    let mut answers =
+        asked.filter_map(|result| result.map_err(|why| failure = super::explain(&why)).ok());
+    let Some((at, mut card)) = answers.next() else { return Err(failure) };
+    if card.roster.is_some() {
+        return Err(format!("Nothing was changed: {at} already has a group."));
+    }
+    let deadline = crate::now() + timeout_secs * 1000;
+    while card.roster.is_none() {
+        if crate::now() > deadline {
+            let why = topology::printable(&card.problems.join(" "));
+            return Err(format!(
+                "Still waiting after {timeout_secs} s until the group is founded. {why}"
+            ));
+        }
+        os::thread::sleep(super::POLL);
+        card = access.ask(at, &Request::Status).unwrap_or(card);
+    }
+    Ok("The machines have founded an empty group. `redoubt backup restore` brings the data back."
+        .into())
+}

@@ -35,32 +35,20 @@ pub fn refused_lines(given: &Loaded) -> Vec<LoadError> {
         let why = "`replication-mode` belongs to the group. A new one is in sync mode, and `redoubt group set` changes that.";
         errors.extend(given.given.get("replication-mode").map(|line| line.error(why)));
     }
-    errors.extend(given.modules.iter().filter(|it| !is_stock(it)).map(config::refuse_module));
-    let settings = given.module_settings.iter().filter(|it| !is_stock(it));
-    errors.extend(settings.map(config::refuse_module_setting));
+    errors.extend(given.modules.iter().map(config::refuse_module));
+    errors.extend(given.module_settings.iter().map(config::refuse_module_setting));
     let why = "`rename-command` lines do not apply to `redoubt node`. Deny the command in a `user` line instead.";
     errors.extend(given.renames.iter().map(|line| line.error(why)));
     errors
 }
 
-/// Whether a line loads or tunes a module that ships with Redis or Valkey. Such a line does not show that the module is used.
-fn is_stock(line: &config::SourceLine) -> bool {
-    match &line.words[..] {
-        [name, path, ..] if name == b"loadmodule" => stdx::modules::is_library(path),
-        words => words.first().is_some_and(|name| stdx::modules::is_setting(name)),
-    }
-}
-
 /// The lines of a stock file that only concern how Redis is started.
 pub fn ignored_lines(loaded: &Loaded) -> impl Iterator<Item = String> + use<> {
-    let count =
-        loaded.modules.iter().chain(&loaded.module_settings).filter(|it| is_stock(it)).count();
-    let modules = (count > 0).then(|| format!("{count} line(s) that load or tune modules are ignored: Redoubt loads no modules. Remove them."));
     let given = &loaded.config;
     let names = [("daemonize", given.daemonize), ("pidfile", !given.pidfile.is_empty())]
         .into_iter()
         .filter(|it| it.1);
-    names.map(|(name, _)| format!("`{name}` is ignored: `redoubt node` stays in the foreground, for a service manager. Remove it.")).chain(modules)
+    names.map(|(name, _)| format!("`{name}` is ignored: `redoubt node` stays in the foreground, for a service manager. Remove it."))
 }
 
 /// What starts, but probably not as its author expects.

@@ -71,9 +71,13 @@ impl Scene {
         if self.world.prng.chance(60) {
             self.wipe_founder()?;
         }
-        // As the status asks. It takes effect at each machine's next start.
+        // As the status asks. The others get their options at their next start.
         self.hosts.clone().into_iter().for_each(|host| self.configure(host));
-        Ok(())
+        let founder = self.hosts[0];
+        self.world.terminate(founder);
+        self.wait_for_exit(&[founder])?;
+        self.start_all();
+        self.wait_until_whole()
     }
 
     /// The founder returns empty with `--expect 1`. If the password has changed, it must wait until it is told of a peer.

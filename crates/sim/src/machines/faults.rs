@@ -23,6 +23,8 @@ pub enum Fault {
     Replace,
     /// All stop, and return at new addresses.
     Recreate,
+    /// All lose their power at once. Often one returns only after the others have served.
+    PowerCut,
     /// A machine is given a copy of another's disk.
     Copy,
     /// A machine is added, and another one removed.
@@ -141,6 +143,8 @@ impl Scene {
             Replace,
             Replace,
             Recreate,
+            if self.is_durable { PowerCut } else { Recreate },
+            if self.is_durable { PowerCut } else { Stall },
             Copy,
             Exchange,
             ChangePassword,
@@ -194,6 +198,7 @@ impl Scene {
                 self.pause(1000);
             }
             Fault::Recreate => self.recreate()?,
+            Fault::PowerCut => self.cut_power(host)?,
             Fault::Copy => self.copy_disk(host)?,
             Fault::Exchange => self.exchange(host)?,
             Fault::ChangePassword => self.change_password(host)?,
@@ -216,6 +221,22 @@ impl Scene {
             self.pause(500);
         }
         Ok(())
+    }
+
+    fn cut_power(&mut self, late: HostId) -> Result<(), String> {
+        self.pause(1000);
+        self.hosts.iter().for_each(|host| self.world.power_off(*host));
+        if self.world.prng.chance(50) {
+            return Ok(());
+        }
+        let early = Vec::from_iter(self.hosts.iter().copied().filter(|host| *host != late));
+        early.iter().for_each(|host| self.world.start(*host));
+        let serves = |world: &crate::World| {
+            early.iter().any(|host| card(world, *host).is_some_and(|it| it.health.is_serving()))
+        };
+        let has_served = self.world.run_until(RECOVERY_MS, serves);
+        self.pause(1000);
+        has_served.then_some(()).ok_or("the group does not serve without one machine".into())
     }
 
     fn copy_disk(&mut self, host: HostId) -> Result<(), String> {

@@ -83,7 +83,7 @@ impl Scene {
             World::new(Hardware { delay_us, retransmit_max_us: 800_000, ..hardware(seed) });
         let hosts: Vec<HostId> = (0..count).map(|_| world.add(Program::Machine, "")).collect();
         let peers: Vec<String> = hosts.iter().map(|host| world.sim.name(*host)).collect();
-        let is_durable = prng.chance(50);
+        let is_durable = prng.chance(75);
         // The cron visits every database of every stripe, which would be a fifth of the run's cost.
         let arguments = format!(
             "--peers {} --dir {DIR} --databases 1 --threads 1 --repl-timeout 5 --repl-ping-replica-period 1 --appendfsync {} \

@@ -1,5 +1,6 @@
 //! Bounds on the pauses, and what follows an event.
 
+mod disks;
 mod timeouts;
 
 use super::{Event::*, Shape::*, Victims::*, *};

@@ -22,13 +22,16 @@ pub enum Episode {
     ZoneOutage,
     /// All stop, and most return at new addresses.
     Recreate,
+    /// All lose their power at once, if they fsync every write. Often one zone returns only after the others have served.
+    PowerCut,
     /// A fault hits while the machines renew the secrets with which they log in to the bus.
     Renew,
     Switchover,
 }
 
 use Episode::*;
-pub const ALL: [Episode; 8] = [Resize, Wipe, Lose, Retire, ZoneOutage, Recreate, Renew, Switchover];
+pub const ALL: [Episode; 9] =
+    [Resize, Wipe, Lose, Retire, ZoneOutage, Recreate, PowerCut, Renew, Switchover];
 
 impl Scene {
     pub(super) fn all(&self) -> Vec<HostId> {
@@ -222,7 +225,24 @@ impl Scene {
                 self.read_all(left[0].0)?;
                 lost.iter().for_each(|it| self.restart(it.0, 30));
             }
-            Recreate => {
+            PowerCut if self.is_durable => {
+                self.pause(1000);
+                self.disturbed.extend(self.all());
+                self.all().into_iter().for_each(|host| self.world.power_off(host));
+                let has_late_zone = self.world.prng.chance(50);
+                let (late, early): (Vec<_>, Vec<_>) =
+                    self.hosts.iter().copied().partition(|it| has_late_zone && it.1 == zone);
+                early.iter().for_each(|it| self.restart(it.0, 0));
+                let deadline_us = self.world.now_us() + super::RECOVERY_MS * 1000;
+                while let Err(why) = self.read_all(early[0].0) {
+                    if self.world.now_us() > deadline_us {
+                        return Err(format!("after a power cut, {why}"));
+                    }
+                    self.world.run_ms(200);
+                }
+                late.iter().for_each(|it| self.restart(it.0, 30));
+            }
+            Recreate | PowerCut => {
                 let (hosts, crashes) = (self.all(), self.is_durable && self.world.prng.chance(50));
                 hosts.iter().for_each(|host| {
                     if crashes { self.crash(*host) } else { self.world.terminate(*host) }

@@ -66,7 +66,7 @@ impl Scene {
         let hosts: Vec<_> =
             (0..machines).map(|at| (world.add(Program::Machine, ""), at % ZONES)).collect();
         let peers: Vec<String> = hosts.iter().map(|it| world.sim.name(it.0)).collect();
-        let is_durable = prng.chance(50);
+        let is_durable = prng.chance(75);
         let arguments = format!(
             "--peers {} --shards {shards} --spread {} --databases 3 --replace-after 5 --dir /data --password {PASSWORD} --threads 1 \
              --repl-timeout 5 --repl-ping-replica-period 1 --appendfsync {}",

@@ -229,7 +229,7 @@ fn without_the_guard_the_replica_follows_into_emptiness() {
 #[test]
 fn clients_are_served_while_save_waits_for_the_disk() {
     let mut world = crate::World::new(crate::Hardware::default());
-    let node = world.add(crate::Program::Node, "threads 1");
+    let node = world.add(crate::Program::Node, "threads 1\nappendonly no");
     world.start(node);
     world.run_ms(1000);
     for _ in 0..3 {

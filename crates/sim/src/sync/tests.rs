@@ -1,5 +1,6 @@
 //! Scenarios that random seeds rarely reach, and proof that the checks fail without `sync` mode.
 
+mod auto;
 mod founding;
 mod members;
 mod reads;

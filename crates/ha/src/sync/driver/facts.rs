@@ -77,6 +77,8 @@ impl SyncDriver {
             is_unsaved: !self.is_journal_saved() || self.completing.is_some(),
             awaits_seat: ha.sync.awaits_seat.load(SeqCst),
             is_impaired: ha.sync.is_impaired.load(SeqCst),
+            has_slow_disk: ha.sync.has_slow_disk.load(SeqCst),
+            awaits_clock: ha.sync.awaits_clock.load(SeqCst),
             voter_count: Some(ha.sync.voter_count.load(SeqCst)).filter(|count| *count > 0),
             mandate,
             is_master: !ha.is_replica(),

@@ -9,12 +9,25 @@ use config::{CommandLine, Loaded, SourceLine};
 use server::data::config_file::EnvLine;
 use std::path::Path;
 
-/// Configuration files that are mounted where Bitnami's images look for them.
+/// Configuration files that are mounted where Bitnami's images and Redis Stack look for them.
 #[derive(Clone, Debug, Default)]
 pub struct MountedFiles {
     server: Option<String>,
     sentinel: Option<String>,
     overrides: Option<String>,
+}
+
+/// Redis Stack's variables with the arguments of modules that are built in here.
+const STACK_MODULES: [(&str, &str); 2] =
+    [("REDISBLOOM_ARGS", "redisbloom.so"), ("REDISJSON_ARGS", "rejson.so")];
+/// Those of its other modules.
+const OTHER_STACK_MODULES: [&str; 4] =
+    ["REDISEARCH_ARGS", "REDISTIMESERIES_ARGS", "REDISGRAPH_ARGS", "REDISGEARS_ARGS"];
+
+/// The warning about a variable for a module that Redoubt lacks.
+pub(super) fn ignored_module(variable: &str) -> Option<String> {
+    let text = || format!("{variable} is ignored, because Redoubt does not have that module.");
+    OTHER_STACK_MODULES.contains(&variable).then(text)
 }
 
 /// The first path that exists, with `@` standing for `redis` or `valkey`. One that cannot be
@@ -32,6 +45,7 @@ impl Environment {
             server: first_existing(&[
                 "/opt/bitnami/@/mounted-etc/@.conf",
                 "/opt/bitnami/@/etc/@.conf",
+                "/redis-stack.conf",
             ]),
             sentinel: first_existing(&[
                 "/opt/bitnami/@-sentinel/mounted-etc/sentinel.conf",
@@ -90,6 +104,11 @@ impl Environment {
         }
         if let Some(path) = self.get("REDIS_OVERRIDES_FILE").or(self.mounted.overrides.as_deref()) {
             lines.add("REDIS_OVERRIDES_FILE", &["include", path]);
+        }
+        for (variable, library) in STACK_MODULES {
+            let Some(args) = self.get(variable) else { continue };
+            let words = ["loadmodule", library].into_iter().chain(args.split_whitespace());
+            lines.add(variable, &Vec::from_iter(words));
         }
         self.add_flags(lines, "REDIS_ARGS")?;
         self.add_flags(lines, "REDIS_EXTRA_FLAGS")

@@ -189,6 +189,12 @@ pub static IMPORTED: &[Variable] = &[
         "Command-line options for a data node, such as `--maxmemory 1gb`.",
     ),
     row("REDIS_ARGS", Becomes::Special, "The same, as in the redis-stack image."),
+    row(
+        "REDISBLOOM_ARGS",
+        Becomes::Special,
+        "Defaults of new Bloom filters, as in the redis-stack image: `ERROR_RATE`, `INITIAL_SIZE` and `EXPANSION`.",
+    ),
+    row("REDISJSON_ARGS", Becomes::Special, "Accepted; the log names each argument as ignored."),
     row("REDIS_SENTINEL_EXTRA_FLAGS", Becomes::Special, "Command-line options for a sentinel."),
     row(
         "REDIS_OVERRIDES_FILE",

@@ -58,6 +58,8 @@ pub struct Appender {
     differs: bool,
     /// When that was said last without anything to be written.
     told_bare: Option<Instant>,
+    /// See [`Appender::tell_history`].
+    must_tell: bool,
     /// A sync failed, and what it was for may never reach the disk, whatever later syncs say: writes
     /// are refused until a rewrite has replaced the file.
     doubtful: bool,
@@ -80,6 +82,7 @@ impl Appender {
             told: None,
             differs: true,
             told_bare: None,
+            must_tell: false,
             doubtful: false,
             doubt_ends: false,
             was_resized: false,
@@ -179,7 +182,7 @@ impl Appender {
         }
         let mut batch = FileBatch::default();
         let spare = std::mem::take(&mut self.spare);
-        let notes = self.told_bare.is_none_or(|at| at.elapsed() >= BARE_PERIOD);
+        let notes = std::mem::take(&mut self.must_tell) || self.wants_notes();
         let bare = self.node.file_lag() == 0;
         self.node.log().take_file(&mut batch, spare, notes);
         let FileBatch { mut pieces, end, stream_offset, history, verbatim, cut } = batch;
@@ -209,6 +212,21 @@ impl Appender {
         }
     }
 
+    /// Whether to write a batch that has no command. Under `always` it costs an fsync, which the next write would have to wait for.
+    /// In sync mode that is needed only for a backup, or before the backlog loses the place at which the file ends.
+    fn wants_notes(&self) -> bool {
+        let (config, log) = (&self.node.settings().config, self.node.log());
+        let is_costly = config.appendfsync == AppendFsync::Always
+            && self.node.in_sync().is_on()
+            && !log.expects_backup();
+        let is_near = |told: HistoryMark| {
+            told.replid == log.ids().replid
+                && log.offset().saturating_sub(told.offset) < config.repl_backlog_size / 16
+        };
+        self.told_bare.is_none_or(|at| at.elapsed() >= BARE_PERIOD)
+            && !(is_costly && self.told.is_some_and(is_near))
+    }
+
     /// The stream went on without a byte for the file (a keepalive, a message), and the file has to
     /// say so: whoever restarts from it must not seem to be behind. Ask once in [`BARE_PERIOD`].
     fn history_is_due(&mut self, history: Option<HistoryMark>) -> bool {
@@ -221,7 +239,7 @@ impl Appender {
 
     /// The next line about the history comes at once.
     pub fn tell_history(&mut self) {
-        self.told_bare = None;
+        self.must_tell = true;
     }
 
     /// Writes what was taken, up to where a new file begins. True if something was written; what is
@@ -268,6 +286,7 @@ impl Appender {
         if delay > 0 {
             os::thread::sleep(Duration::from_micros(delay));
         }
+        let began_us = self.node.host().mono_us();
         part.make_ready(when)?;
         let before = part.bytes();
         let append = || part.append(batch, &stamp, when);
@@ -282,7 +301,7 @@ impl Appender {
         let len = part.bytes();
         self.told = batch.history;
         self.unsynced = Some(Upto { position: end, stream_offset, len });
-        if syncs && let Err(error) = self.sync_here() {
+        if syncs && let Err(error) = self.sync_here(began_us) {
             // What the system says is lost is written again. It is taken back at once: a process that starts after this one
             // would read it, and go on behind what the disk never gets.
             self.take_back(before);
@@ -314,11 +333,9 @@ impl Appender {
     }
 
     /// Syncs under the writer lock: nobody else writes under `always`.
-    fn sync_here(&mut self) -> std::io::Result<()> {
+    fn sync_here(&mut self, began_us: u64) -> std::io::Result<()> {
         let Some((file, upto)) = self.to_sync() else { return Ok(()) };
-        self.node
-            .aof()
-            .while_syncing(|| self.node.timed(&["aof-fsync-always"], || file.sync_data()))?;
+        self.node.timed_fsync(began_us, || file.sync_data())?;
         if let Some(told) = self.told.filter(|_| !self.doubtful) {
             self.node.ha().note_aof_end(told.offset);
         }

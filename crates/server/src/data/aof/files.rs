@@ -5,7 +5,7 @@ use crate::log::{DEBUG, NOTICE, WARNING};
 use config::Config;
 use os::fs::File;
 use os::sys;
-use persistence::aof::Manifest;
+use persistence::aof::{History, Manifest, history, is_name_of_part};
 use std::io::{ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -42,6 +42,21 @@ impl Files {
     /// The path of the manifest.
     pub fn manifest(&self) -> PathBuf {
         self.part(&[&self.filename[..], b".manifest"].concat())
+    }
+
+    /// The path of the [list of RDBs](super::covers).
+    pub fn covers(&self) -> PathBuf {
+        self.part(&[&self.filename[..], b".covers"].concat())
+    }
+
+    /// The paths of all files that have the name of a base or of an incremental file.
+    pub fn parts(&self) -> Vec<PathBuf> {
+        let names = os::fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let names = names.map(|entry| entry.file_name().into_encoded_bytes());
+        names
+            .filter(|name| is_name_of_part(name, &self.filename))
+            .map(|it| self.part(&it))
+            .collect()
     }
 
     /// The path of a temporary file.
@@ -153,7 +168,7 @@ impl Files {
 
     /// Makes renames and new files in the folder durable.
     pub fn sync_dir(&self) -> std::io::Result<()> {
-        self.open_dir()?.sync_all()
+        self.open_dir()?.sync_dir()
     }
 
     /// The folder, to be synced later.
@@ -179,6 +194,13 @@ impl Files {
             }
         });
         self.write_manifest(manifest)
+    }
+
+    /// The replication position at which the parts end, if they say so.
+    pub fn end(&self, manifest: &Manifest) -> Option<History> {
+        let mut parts = manifest.incrs.iter().rev().flat_map(|it| File::open(self.part(&it.name)));
+        let mut last = parts.find(|file| file.metadata().is_ok_and(|it| it.len() > 0))?;
+        history::end_of(&mut last).ok()?
     }
 
     /// Bytes of all parts; an error names the one that is missing.

@@ -6,16 +6,20 @@
 //! yet (under `always`: on disk) wait at the gate ([`replication::commit`]).
 
 mod appender;
+pub mod covers;
+pub mod default;
 mod direct;
 pub mod files;
 mod inventory;
 pub mod load;
 mod part;
+pub mod rebuild;
 mod switch;
 pub mod tail;
 mod writer;
 
 pub use files::Files;
+pub use switch::is_implied;
 pub use writer::Writer;
 
 use appender::Appender;
@@ -49,6 +53,10 @@ pub enum AofTask {
     Check(Sender<()>),
     /// Move the files into this new directory, and begin a new AOF.
     MoveTo(PathBuf, Sender<Result<(), String>>),
+    /// This RDB is about to get its name; see [`covers`].
+    ListNext(covers::Digest, Sender<()>),
+    /// It has its name.
+    ListNamed(covers::Digest, Sender<()>),
     /// Write and sync everything (SHUTDOWN, DEBUG LOADAOF).
     Sync(Sender<Result<(), String>>),
 }

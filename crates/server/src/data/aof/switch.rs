@@ -1,18 +1,54 @@
 //! Turning the append-only file on and off, beginning its rewrites, and closing it before the end.
 
+use super::covers::{self, Digest, Listed};
+use super::default::may_be_anothers;
 use super::{AofTask, Files, STALL, lock};
 use crate::data::host::Tools;
 use crate::data::snapshot::Job;
 use crate::log::{NOTICE, WARNING};
-use node::{AofState, ShutdownHow};
-use os::mpsc::{Receiver, channel};
+use node::{AofState, Node, ShutdownHow};
+use os::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::io;
+use std::path::Path;
 use std::sync::MutexGuard;
+use std::sync::atomic::Ordering::Relaxed;
 use stdx::Routine;
 
 const REWRITE_FAILED: &str = "ERR Can't execute an AOF background rewriting. Please check the server logs for more information.";
 const REWRITING: &str = "ERR Background append only file rewriting already in progress";
 
+/// An AOF that nobody has asked for never keeps the server from stopping: the RDB is saved as if there were none.
+pub fn is_implied(node: &Node) -> bool {
+    node.settings().config.aof_choice == config::AofChoice::Implied
+}
+
 impl Tools {
+    /// Has `rename` make `temp` the RDB, and lists it beside the AOF; see [`covers`].
+    pub fn name_rdb(&self, temp: &Path, rename: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if self.supervisor.is_some() {
+            return rename();
+        }
+        let (node, digest) = (&self.shared().node, Digest::of(temp)?);
+        // A listed RDB with its own name would make that other server's AOF pass for this one's.
+        if self.shares_dir.load(Relaxed) && !may_be_anothers(&node.settings().config) {
+            // Without the line, the other server may refuse its next start, and says why.
+            let _ = covers::write_other(
+                &Files::new(&node.settings().config),
+                Listed { digest, base_seq: 0 },
+            );
+        }
+        let tell = |task: fn(Digest, Sender<()>) -> AofTask| {
+            let (done, is_done) = channel();
+            self.aof.task(task(digest, done));
+            // `appendonly no` is also the way out when the AOF's disk hangs.
+            while is_done.recv_timeout(STALL) == Err(RecvTimeoutError::Timeout)
+                && node.aof().state() != AofState::Off
+            {}
+        };
+        tell(AofTask::ListNext);
+        rename().inspect(|()| tell(AofTask::ListNamed))
+    }
+
     /// BGREWRITEAOF: its reply, or its error.
     pub fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String> {
         let node = &self.shared().node;
@@ -163,7 +199,10 @@ impl Tools {
         let node = &self.shared().node;
         // A script that takes too long holds up the first file, too: only NOSAVE gets here then, and is the last way to
         // end the process in order.
-        node.aof().state() == AofState::WaitRewrite && !how.force && !node.scripts().is_busy()
+        node.aof().state() == AofState::WaitRewrite
+            && !how.force
+            && !node.scripts().is_busy()
+            && !is_implied(node)
     }
 
     /// Brings the append-only file to disk before the end.
@@ -187,7 +226,7 @@ impl Tools {
         crate::log::write(NOTICE, "Calling fsync() on the AOF file.");
         if let Err(why) = self.aof.sync_and_wait() {
             crate::log::write(WARNING, &format!("Fail to fsync the AOF file: {why}."));
-            if !how.force {
+            if !how.force && !is_implied(node) {
                 return Err("ERR Errors trying to SHUTDOWN. Check logs.".into());
             }
         }

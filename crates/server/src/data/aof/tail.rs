@@ -54,7 +54,15 @@ pub struct Place {
     pub is_torn: bool,
     /// Another program has appended commands after the padding that a crash left.
     pub is_extended: bool,
+    /// The places since the last command: the first offset, and each history with its last one, oldest first.
+    pub quiet: Option<Quiet>,
 }
+
+/// See [`Place::quiet`].
+pub type Quiet = (u64, Vec<([u8; 40], u64)>);
+
+/// How many histories of that are kept.
+const QUIET_MAX: usize = 16;
 
 /// Collects them while a file is read.
 #[derive(Debug, Default)]
@@ -90,6 +98,7 @@ pub struct Tail {
     has_seals: bool,
     /// The history of which commands are missing, or too many.
     edited: Option<[u8; 40]>,
+    quiet: Option<Quiet>,
 }
 
 impl Tail {
@@ -118,7 +127,8 @@ impl Tail {
         let (line, bytes) = value.split_at(end_of_line);
         let history = line.strip_prefix(b"\0").and_then(History::parse);
         self.last = history.filter(|history| history.offset >= bytes.len() as u64);
-        if let Some(History { offset, verbatim, .. }) = self.last {
+        if let Some(History { id, offset, verbatim, .. }) = self.last {
+            self.note_place(id, offset);
             self.archived = offset - bytes.len() as u64;
             self.public_from = if verbatim { 0 } else { offset };
             self.bytes = bytes.to_vec();
@@ -127,7 +137,7 @@ impl Tail {
 
     /// A command, as it stands in the file.
     pub fn command(&mut self, bytes: &[u8]) {
-        self.behind = true;
+        (self.behind, self.quiet) = (true, None);
         self.padded = self.padded.map(|_| true);
         if !std::mem::take(&mut self.skips_command) {
             self.push(bytes);
@@ -142,6 +152,7 @@ impl Tail {
         match Difference::parse(line) {
             Some(Difference::Longer(count)) => return self.fill(count, |kept| vec![b'\n'; kept]),
             Some(Difference::Own) => return self.skips_command = true,
+            Some(Difference::End(id, offset)) => return self.note_place(id, offset),
             Some(Difference::Id(id)) => return self.renames.push((id, self.open)),
             None => {}
         }
@@ -160,6 +171,7 @@ impl Tail {
             self.has_seals |= is_seal;
             return;
         };
+        self.note_place(history.id, history.offset);
         let last = self.last.filter(|last| history.verbatim && last.id == history.id);
         let renamed = self.last.filter(|last| {
             self.open == 0
@@ -188,6 +200,15 @@ impl Tail {
         (self.open, self.padded) = (0, None);
         self.last = Some(history);
         (self.behind, self.unsealed) = (false, true);
+    }
+
+    /// The data so far is that of this place.
+    fn note_place(&mut self, id: [u8; 40], offset: u64) {
+        self.quiet.take_if(|(_, ends)| ends.last().is_some_and(|(_, end)| *end > offset));
+        let (_, ends) = self.quiet.get_or_insert((offset, Vec::new()));
+        ends.pop_if(|(last, _)| *last == id);
+        ends.push((id, offset));
+        ends.drain(..ends.len().saturating_sub(QUIET_MAX));
     }
 
     /// The histories that have ended since the last line about one. `None` unless the open bytes lead to `next`.
@@ -250,6 +271,7 @@ impl Tail {
                 archived: None,
                 is_torn: true,
                 is_extended: self.padded == Some(true),
+                quiet: None,
             });
         }
         let useful = self.useful(0);
@@ -265,7 +287,23 @@ impl Tail {
             archived: self.has_backup.then_some(self.archived),
             is_torn: false,
             is_extended: false,
+            quiet: self
+                .quiet
+                .filter(|(_, ends)| ends.last() == Some(&(history.id, history.offset))),
         })
+    }
+}
+
+impl Place {
+    /// Lengthens the tail with filler, so that it begins where the last command ended, or has `most` bytes.
+    pub fn fill_quiet_end(&mut self, most: u64) {
+        let (end, bytes) = (self.history.offset, self.tail.len() as u64);
+        let Some((from, _)) = &mut self.quiet else { return };
+        *from = (*from).max(end.saturating_sub(most.max(bytes)));
+        if let Some(missing) = (end - *from).checked_sub(bytes).filter(|it| *it > 0) {
+            self.tail.splice(..0, in_place_of_messages(missing as usize));
+            self.public_from = self.public_from.max(end - bytes);
+        }
     }
 }
 
@@ -293,6 +331,26 @@ mod tests {
         let mut seal = Vec::new();
         Seal::of(&line).push_to(&mut seal);
         tail.line(&seal);
+    }
+
+    #[test]
+    fn a_replicas_file_gives_filler_for_what_follows_its_last_write() {
+        let mut tail = Tail::new(1000);
+        say(&mut tail, b'a', 10, false);
+        tail.command(SET);
+        say(&mut tail, b'a', 100, false);
+        tail.line(format!("#+~ end {} 150\r\n", "a".repeat(40)).as_bytes());
+        say(&mut tail, b'b', 200, false);
+        let place = tail.into_place().unwrap();
+        for (most, from) in [(1000, 100), (60, 140)] {
+            let mut place = place.clone();
+            place.fill_quiet_end(most);
+            assert_eq!(place.quiet, Some((from, vec![([b'a'; 40], 150), ([b'b'; 40], 200)])));
+            assert_eq!(
+                (place.tail, place.public_from),
+                (in_place_of_messages(200 - from as usize), 200)
+            );
+        }
     }
 
     #[test]
@@ -408,7 +466,8 @@ mod tests {
                 public_from: 0,
                 archived: None,
                 is_torn: false,
-                is_extended: false
+                is_extended: false,
+                quiet: Some((100, vec![(history.id, 100)])),
             })
         );
         let mut tail = Tail::new(1000);

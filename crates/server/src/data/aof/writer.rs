@@ -7,6 +7,7 @@
 //! it replaces everything before that cut.
 
 mod guard;
+mod listing;
 
 use super::appender::{Appender, may_not_sync};
 use super::files::file_name;
@@ -65,6 +66,7 @@ pub struct Writer {
     cut_failed: Option<String>,
     /// The ID of the latest rewrite's cut; see [`Link`].
     cut: u64,
+    listing: listing::Listing,
 }
 
 /// A new incremental file, and a manifest with it that is on disk and not in force yet.
@@ -134,6 +136,7 @@ impl Writer {
             new_base: None,
             cut_failed: None,
             cut: 0,
+            listing: Default::default(),
         }
     }
 
@@ -146,6 +149,20 @@ impl Writer {
     /// Goes on with the last incremental file, or begins one. Before anything else runs. `loaded` is `None` if the data did not
     /// come from the AOF, which then gets a new base.
     pub fn open_at_start(&mut self, loaded: Option<Chain>) -> Result<(), String> {
+        let (before, is_new) = (self.manifest.clone(), loaded.is_none());
+        self.open_parts(loaded).inspect_err(|_| {
+            if is_new && self.files.read_manifest().as_ref() == Ok(&before) {
+                self.appender().drop_part();
+                let new = self.manifest.files().filter(|it| before.files().all(|old| old != *it));
+                let paths = new.map(|info| self.files.part(&info.name));
+                paths.chain([self.files.temp_base()]).for_each(|it| _ = delete::remove(&it));
+                self.manifest = before;
+            }
+            note_busy(&self.node, false);
+        })
+    }
+
+    fn open_parts(&mut self, loaded: Option<Chain>) -> Result<(), String> {
         self.files.make_dir()?;
         let fail = |what: &str, error: &std::io::Error| {
             format!("Can't {what} the append-only file: {}", sys::reason(error))
@@ -294,10 +311,18 @@ impl Writer {
     fn act(&mut self, task: AofTask) {
         match task {
             AofTask::Start(answer) => {
-                let _ = answer.send(self.files.make_dir());
+                let _ = answer.send(self.claim_files());
             }
             AofTask::Stop(done) => {
                 self.stop();
+                let _ = done.send(());
+            }
+            AofTask::ListNext(digest, done) => {
+                self.list_next(digest);
+                let _ = done.send(());
+            }
+            AofTask::ListNamed(digest, done) => {
+                self.list_named(digest);
                 let _ = done.send(());
             }
             AofTask::Tell => self.appender().tell_history(),
@@ -462,7 +487,7 @@ impl Writer {
         }
         drop(appender);
         // The new manifest is on disk before its part is synced for the first time.
-        let result = folder.map_or(Ok(()), |folder| folder.sync_all());
+        let result = folder.map_or(Ok(()), |folder| folder.sync_dir());
         if result.is_err() {
             self.appender().doubt();
         }
@@ -563,17 +588,24 @@ impl Writer {
             return Err(std::io::Error::other("no incremental file begins where the base ends"));
         }
         let mut manifest = self.manifest.clone();
-        let mut keep = usize::from(state != AofState::Off);
         if state == AofState::WaitRewrite {
-            let info = manifest.next_incr(&self.files.filename);
-            rename(&self.files.temp(".incr"), &self.vacate(&info.name)?, "incr")?;
-            manifest.push_incr(info);
-            keep = 1;
+            manifest.push_incr(manifest.next_incr(&self.files.filename));
         }
+        let keep = usize::from(state != AofState::Off);
         let info = manifest.replace_base(&self.files.filename, base.rdb, keep);
         let named = self.vacate(&info.name).and_then(|path| rename(&base.temp, &path, "base"));
         let base_name = named.is_ok().then_some(&info);
-        if let Err(error) = named.and_then(|()| self.files.put_manifest(&manifest)) {
+        // A crash must not leave the first incremental file without its base: no start could load that.
+        let name_incr = |()| match manifest.incrs.last().filter(|_| state == AofState::WaitRewrite)
+        {
+            Some(incr) => self.files.sync_dir().and_then(|()| {
+                rename(&self.files.temp(".incr"), &self.vacate(&incr.name)?, "incr")
+            }),
+            None => Ok(()),
+        };
+        if let Err(error) =
+            named.and_then(name_incr).and_then(|()| self.files.put_manifest(&manifest))
+        {
             // No manifest lists them, and the disk may be full.
             let incr_name = manifest.incrs.last().filter(|_| state == AofState::WaitRewrite);
             for info in base_name.into_iter().chain(incr_name) {
@@ -602,6 +634,7 @@ impl Writer {
         self.turn();
         // What fails is told by the next turns, and leaves the file in doubt.
         let _ = self.sync();
+        self.node.resume_held();
     }
 
     /// What stays is tried again after the next rewrite.
@@ -618,7 +651,9 @@ impl Writer {
 
     fn rewrite_failed(&mut self, why: &str) {
         crate::log::write(WARNING, &format!("Background AOF rewrite terminated with error: {why}"));
-        if self.tools.aof.is_lost(&self.node) {
+        let holds_writes = self.policy() == AppendFsync::Always
+            && self.node.aof().state() == AofState::WaitRewrite;
+        if holds_writes || self.tools.aof.is_lost(&self.node) {
             // No further write is acknowledged while the disk has none of the data.
             let mut appender = self.appender();
             appender.doubt();

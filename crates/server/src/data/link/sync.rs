@@ -532,7 +532,7 @@ fn load_file(node: &Node, tools: &Tools, temp: PathBuf) -> Result<LoadedData, St
         file.sync_all()?;
         // What was not on disk yet when it was read.
         os::sys::uncache(&file, file.metadata()?.len());
-        tools.rdb.replace(&temp, path)
+        tools.name_rdb(&temp, || tools.rdb.replace(&temp, path))
     };
     if let Ok(data) = &mut loaded
         && let Err(error) = keep()

@@ -2,15 +2,16 @@
 
 use super::{Follower, PERIOD_MS};
 use crate::moving::access::LEADS_HERE;
-use crate::moving::agent::{News, position_of};
+use crate::moving::agent::{Job, News, position_of};
 use crate::moving::differences::{self, Memory};
 use crate::moving::settings::Password;
 use crate::moving::source::{self, Report};
 use group::cutover::Route;
 use group::formation::{Formation, different_sources};
 use group::verdict::progress;
-use group::wire::{KnownSource, MACHINES_MIN};
+use group::wire::{Attempt, KnownSource, MACHINES_MIN};
 use router::{Router, Steering};
+use runtime::log;
 use stdx::MonoMs;
 use stdx::plural;
 
@@ -34,6 +35,12 @@ impl Follower {
                         cutover.finish(task, result);
                     }
                 }
+                News::FencedAgain(Ok(_)) => log::warning(&format!(
+                    "The former source {} has restarted without its fence, and is fenced again. Stop it for good.",
+                    self.access.server
+                )),
+                // The status reports a source that accepts writes.
+                News::FencedAgain(Err(_)) => {}
                 News::Seen(report, carried, is_gone) => {
                     let mut healths = formation
                         .member_cards()
@@ -60,6 +67,7 @@ impl Follower {
                     self.progress.settings = carried.directives.into_keys().collect();
                     self.progress.warnings = carried.warnings;
                     self.confirm_name(formation)?;
+                    self.keep_fenced(formation);
                     self.describe_source(formation, router.steering());
                     self.describe_differences(formation, router);
                 }
@@ -79,6 +87,23 @@ impl Follower {
             });
         }
         Ok(())
+    }
+
+    /// A restart may lift the fence. A process that was seen with it, and has none now, was released by an operator.
+    fn keep_fenced(&mut self, formation: &Formation) {
+        let attempt = formation.saved().roster.as_ref().and_then(|it| it.cutover.as_ref());
+        let attempt = attempt.filter(|it| it.is_over && !it.is_takeover);
+        let Some((attempt, Report { info, .. })) = attempt.zip(self.report.as_ref().ok()) else {
+            return;
+        };
+        let run_id = info.get("run_id").to_owned();
+        if !source::is_writable(info) {
+            self.fenced_process = run_id;
+        } else if ![&attempt.run_id, &self.fenced_process].contains(&&run_id)
+            && !info.has("group_state")
+        {
+            _ = self.jobs.send(Job::FenceAgain(Attempt { run_id, ..attempt.clone() }.into()));
+        }
     }
 
     fn describe_source(&mut self, formation: &Formation, steering: &Steering) {

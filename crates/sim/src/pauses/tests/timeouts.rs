@@ -125,10 +125,10 @@ fn a_data_node_that_answers_again_is_not_judged_by_the_pings_that_waited() {
     let mut scene = Scene::with_options(1, Group, "--enable-debug-command yes");
     let master = scene.hosts[0];
     scene.hold_up_master("3.7");
-    // Only the first PING reaches the node before it wakes.
-    scene.world.run_ms(300);
+    // Only the first PING reaches the node before it wakes. What is sent from now on is retransmitted soon after that.
+    scene.world.run_ms(700);
     scene.hosts[1..].iter().for_each(|host| scene.world.sim.filter_port(*host, master, 6380));
-    scene.world.run_ms(3200);
+    scene.world.run_ms(2800);
     scene.world.sim.clear_filters();
     scene.world.run_ms(3000);
     assert!(scene.world.lines(None, "+sdown").is_empty(), "{}", scene.world.log_text());
