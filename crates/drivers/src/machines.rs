@@ -32,13 +32,22 @@ impl Machines {
         directives: &[(&'static str, &str)],
         shards: Option<usize>,
     ) -> Result<Machines> {
+        Machines::of_program(Program::machine(binary), directives, shards)
+    }
+
+    /// The same for any command line of `redoubt node`.
+    pub fn of_program(
+        program: Program,
+        directives: &[(&'static str, &str)],
+        shards: Option<usize>,
+    ) -> Result<Machines> {
         let count = 3 * shards.unwrap_or(1);
         let ports = (0..count)
             .map(|_| Ok([free_port()?, free_port()?, free_port()?]))
             .collect::<Result<_>>()?;
         let mut all = Machines {
             servers: Vec::new(),
-            program: Program::machine(binary),
+            program,
             ports,
             shards,
             directives: directives.iter().map(|(name, value)| (*name, value.to_string())).collect(),

@@ -52,6 +52,12 @@ impl Program {
         program
     }
 
+    /// The same program, started by one that takes its command line after these words.
+    pub fn under(mut self, words: &[&str]) -> Program {
+        self.words.splice(..0, words.iter().map(|word| word.to_string()));
+        self
+    }
+
     /// The same program as a sentinel with this configuration file.
     pub fn sentinel(&self, file: &Path) -> Program {
         let mut program = self.clone();

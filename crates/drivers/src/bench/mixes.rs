@@ -50,15 +50,22 @@ pub fn sessions(port: u16, requests: u64, seed: u64) -> Result<f64> {
 /// The commands of Celery tasks with a Redis broker and result backend, in redis-py's round trips. Returns the seconds that they
 /// took. Each `turn` has task IDs of its own.
 pub fn celery(port: u16, tasks: u64, turn: u64) -> Result<f64> {
-    celery_with(&[], port, tasks, turn)
+    celery_with(&[], WORKERS, port, tasks, turn)
 }
 
 /// The same with WAIT for two replicas after each write.
 pub fn celery_with_wait(port: u16, tasks: u64, turn: u64) -> Result<f64> {
-    celery_with(WAIT, port, tasks, turn)
+    celery_with(WAIT, WORKERS, port, tasks, turn)
 }
 
-fn celery_with(after_write: &[&[&str]], port: u16, tasks: u64, turn: u64) -> Result<f64> {
+/// The same with any commands after each write, and any number of workers.
+pub fn celery_with(
+    after_write: &[&[&str]],
+    workers: u64,
+    port: u16,
+    tasks: u64,
+    turn: u64,
+) -> Result<f64> {
     let (mut client, message) = (Client::connect(port, TIMEOUT)?, &"m".repeat(1000));
     client.expect_ok(&["DEL", "celery"])?;
     for _ in 0..IN_FLIGHT {
@@ -66,7 +73,7 @@ fn celery_with(after_write: &[&[&str]], port: u16, tasks: u64, turn: u64) -> Res
     }
     let work = |worker: u64| {
         let mut client = Client::connect(port, TIMEOUT)?;
-        let mut numbers = (worker..tasks).step_by(WORKERS as usize);
+        let mut numbers = (worker..tasks).step_by(workers as usize);
         numbers.try_for_each(|number| {
             task(&mut client, after_write, &format!("{turn:018}{number:018}"), message)
         })
@@ -74,7 +81,7 @@ fn celery_with(after_write: &[&[&str]], port: u16, tasks: u64, turn: u64) -> Res
     let began = Instant::now();
     std::thread::scope(|scope| {
         let threads: Vec<_> =
-            (0..WORKERS).map(|worker| scope.spawn(move || work(worker))).collect();
+            (0..workers).map(|worker| scope.spawn(move || work(worker))).collect();
         threads.into_iter().try_for_each(|thread| thread.join().expect("no worker panics"))
     })?;
     Ok(began.elapsed().as_secs_f64())
@@ -127,12 +134,18 @@ fn repeat<T>(port: u16, count: u64, mut step: impl FnMut(&mut Client) -> Result<
 
 /// Pipelines of 100 transactions, as a rate limiter sends them on a shared connection.
 pub fn transactions(port: u16, pipelines: u64, _turn: u64) -> Result<f64> {
+    transactions_with(&[], port, pipelines)
+}
+
+/// The same with more commands at the end of each pipeline.
+pub fn transactions_with(after_write: &[&[&str]], port: u16, pipelines: u64) -> Result<f64> {
     let keys = Vec::from_iter((0..100).map(|number| format!("hits:{number}")));
     let words = keys.iter().flat_map(|key| {
         [vec!["MULTI"], vec!["INCR", key], vec!["EXPIRE", key, "600"], vec!["EXEC"]]
     });
     let words = Vec::from_iter(words);
-    let commands = Vec::from_iter(words.iter().map(Vec::as_slice));
+    let commands =
+        Vec::from_iter(words.iter().map(Vec::as_slice).chain(after_write.iter().copied()));
     repeat(port, pipelines, |client| pipeline(client, &commands))
 }
 

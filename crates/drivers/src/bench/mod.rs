@@ -10,6 +10,7 @@ mod cache_and_queue;
 mod cluster;
 mod commands;
 mod durability;
+mod durable;
 mod failover;
 mod growth;
 mod load;
@@ -49,7 +50,7 @@ use crate::{e2e, paths, recipe};
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, types, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, replay, subscribers, pauses, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, types, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, durable, router, replay, subscribers, pauses, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -110,6 +111,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("stalls", stalls::run),
     ("sync", sync::run),
     ("sync-mode", sync_mode::run),
+    ("durable", durable::run),
     ("router", router::run),
     ("replay", replay::run),
     ("subscribers", subscribers::run),
@@ -153,7 +155,7 @@ pub fn run(options: &Options) -> Result<()> {
     if options.program.is_none() {
         e2e::build_product()?;
     }
-    if is_wanted("peers") || is_wanted("cache-and-queue") || is_wanted("sync-mode") {
+    if ["peers", "cache-and-queue", "sync-mode", "durable"].into_iter().any(is_wanted) {
         // While the network is still reachable.
         crate::newer::install()?;
     }
@@ -207,7 +209,14 @@ pub fn run(options: &Options) -> Result<()> {
         && !chosen.iter().all(|(name, _)| {
             matches!(
                 *name,
-                "peers" | "types" | "sync-mode" | "router" | "replay" | "subscribers" | "pauses"
+                "peers"
+                    | "types"
+                    | "sync-mode"
+                    | "durable"
+                    | "router"
+                    | "replay"
+                    | "subscribers"
+                    | "pauses"
             )
         })
     {

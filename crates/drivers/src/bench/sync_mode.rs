@@ -20,7 +20,7 @@ use crate::paths::scratch_dir;
 use crate::server::{Program, Server, free_port};
 use crate::wire::{Client, encode};
 
-const PEERS: [&str; 2] = ["redis-8.8", "valkey-9.1"];
+pub const PEERS: [&str; 2] = ["redis-8.8", "valkey-9.1"];
 pub const CLIENTS: usize = 50;
 pub const KEYS: u64 = 100_000;
 pub const VALUE_BYTES: usize = 64;

@@ -138,13 +138,15 @@ fn latency(
     table.add(&format!("{name}, SET from one client: p99, µs"), &p99);
 
     let make = &mut |out: &mut Vec<u8>| source.make(out);
-    let [peak] = bench.interleave(|at| {
+    let [cpu, peak] = bench.interleave(|at| {
         let requests = 30_000 / bench.scale;
-        let outcome =
-            Load { port: all[at].port, clients: CLIENTS, pipeline: 1, requests, make }.run()?;
-        ensure!(outcome.errors == 0, "{} error replies", outcome.errors);
-        Ok([requests as f64 / outcome.seconds / 1e3])
+        all[at].measure(requests, |port| {
+            let outcome = Load { port, clients: CLIENTS, pipeline: 1, requests, make }.run()?;
+            ensure!(outcome.errors == 0, "{} error replies", outcome.errors);
+            Ok(outcome.seconds)
+        })
     })?;
+    table.add(&format!("{name}, SET from {CLIENTS} clients: CPU per request, µs"), &cpu);
     table.add_rate(&format!("{name}, SET from {CLIENTS} clients: thousand/s"), &peak);
     if shape == Shape::Sync {
         let what = "Rate of unpipelined SET in sync mode, to the asynchronous peer's";
