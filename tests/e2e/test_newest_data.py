@@ -56,7 +56,26 @@ def test_the_newest_data_survives_a_time_with_redis(world, lines):
         node.stop()
         run(node, *lines)
     assert node.restart().cmd("GET", "turns") == "6"
-    assert sorted(it.name for it in node.dir.glob("set-aside*/*")) == ["unloaded-2", "unloaded-3"]
+    assert sorted(it.name for it in node.dir.glob("set-aside*/*")) == ["saved-2", "saved-3"]
+
+
+@pytest.mark.parametrize("has_stopped_before", [False, True])
+def test_an_aof_with_unsaved_writes_is_never_deleted(world, has_stopped_before):
+    node = plain(world)
+    if has_stopped_before:
+        node.stop()
+        node.start()
+    for turn in range(4):
+        wait_aof_complete(node)
+        node.cmd("SET", "unsaved", f"turn-{turn}")
+        node.kill9()
+        later()
+        run(node, kind="redis").cmd("SET", "other", turn)
+        node.stop()
+        run(node)
+    for turn in range(4):
+        kept = node.dir.glob(f"set-aside*/unloaded-{turn + 1}/*.incr.aof")
+        assert any(f"turn-{turn}".encode() in part.read_bytes() for part in kept)
 
 
 def test_a_crash_after_a_save_loses_no_later_write(world):

@@ -3,6 +3,7 @@
 //! An entry is named after its cause and numbers that grow. The newest [`KEPT`] of each cause stay, so that routine repairs never
 //! displace the data of a loss. So does the largest entry of [`Cause::Diverged`], which a master that keeps coming back empty would
 //! otherwise displace. A machine keeps the data of every loss and of every move, and every file that somebody else has put in its way.
+//! A separate server keeps every file that a start has passed over, unless an RDB was saved with its data.
 
 use super::delete;
 use os::fs;
@@ -20,6 +21,7 @@ const DAMAGED: &str = "damaged";
 const FOUND: &str = "found";
 const SOURCE: &str = "source";
 const UNLOADED: &str = "unloaded";
+const SAVED: &str = "saved";
 
 /// Why a full sync must not simply overwrite the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,11 +164,16 @@ impl SetAside {
         Ok(dir)
     }
 
-    /// Moves data files that a start has passed over, and would overwrite. Returns their new directory. They are not listed,
-    /// because they are older than the data.
+    /// Moves data files that a start has passed over, and would overwrite. Returns their new directory. They may be the only copy
+    /// of a write, and are never deleted.
     pub fn keep_unloaded(&self, files: &[PathBuf]) -> io::Result<PathBuf> {
-        let (aside, dir) = self.move_to_next(UNLOADED, files)?;
-        aside.prune(UNLOADED, &dir);
+        self.move_to_next(UNLOADED, files).map(|(_, dir)| dir)
+    }
+
+    /// The same for an AOF whose every write was saved in an RDB. Only the newest of these stay.
+    pub fn keep_saved(&self, files: &[PathBuf]) -> io::Result<PathBuf> {
+        let (aside, dir) = self.move_to_next(SAVED, files)?;
+        aside.prune(SAVED, &dir);
         Ok(dir)
     }
 

@@ -6,6 +6,7 @@
 //!
 //! Source: redis 7.0 `server.c:prepareForShutdown`, `finishShutdown`.
 
+use super::aof::{Files, covers};
 use super::host::Tools;
 use crate::log::{NOTICE, WARNING};
 use config::ShutdownFlags;
@@ -257,6 +258,9 @@ fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> 
         let left = until.since(node.now().mono());
         Duration::from_millis(left.max(1))
     });
+    let files = Files::new(&node.settings().config);
+    let owns_list = tools.supervisor.is_none() && has_whole_aof(node);
+    let extent = owns_list.then(|| covers::Extent::of(&files)).flatten();
     let Some(saved) = tools.last_save(number, true, left) else {
         crate::log::write(
             WARNING,
@@ -265,7 +269,11 @@ fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> 
         return true;
     };
     match saved {
-        Ok(()) => true,
+        Ok(()) => {
+            // Without the line, a start that sets the AOF aside keeps it for good.
+            let _ = extent.map(|extent| covers::write_saved(&files, &extent));
+            true
+        }
         Err(_) if is_replaced() => true,
         // With a limit of time everything is kept elsewhere: a failed file is no reason to stay.
         Err(_) if how.force || until.is_some() => {

@@ -140,8 +140,8 @@ impl Loader<'_> {
                  the RDB away or set `appendonly yes`. To load the RDB, move the AOF away."
             ))
         })?;
-        let set_aside = |files: &[PathBuf], loaded: &str, other: &str| {
-            let dir = tools.set_aside.keep_unloaded(files).map_err(|error| {
+        let report = |moved: std::io::Result<PathBuf>, loaded: &str, other: &str| {
+            let dir = moved.map_err(|error| {
                 fatal(format!("Can't set the {other} aside: {}.", os::sys::reason(&error)))
             })?;
             crate::log::warning(&format!(
@@ -156,7 +156,11 @@ impl Loader<'_> {
                 let mut files = Damage::of_aof(&self.files, String::new()).files;
                 files.push(os::folder().join(config.appendfilename.as_path()));
                 files.retain(|path| os::fs::metadata(path).is_ok_and(|it| it.is_file()));
-                set_aside(&files, "RDB", "AOF").map(|()| found)
+                let moved = match aof::covers::is_saved(&self.files) {
+                    true => tools.set_aside.keep_saved(&files),
+                    false => tools.set_aside.keep_unloaded(&files),
+                };
+                report(moved, "RDB", "AOF").map(|()| found)
             }
             Kind::Rdb => self.load_rdb_beside_aof(),
             Kind::Aof => {
@@ -172,7 +176,11 @@ impl Loader<'_> {
                 let hides_keys =
                     !has_keys && !stored.lists_rdb() && load::has_no_key(&rdb) == Ok(false);
                 if hides_keys || (stored.has_later_rdb() && !self.aof_reaches_rdb()) {
-                    set_aside(std::slice::from_ref(&rdb), "AOF", "RDB")?;
+                    report(
+                        tools.set_aside.keep_unloaded(std::slice::from_ref(&rdb)),
+                        "AOF",
+                        "RDB",
+                    )?;
                 } else if keeps != Keeps::Aof && stored.has_rdb_put_back() {
                     crate::log::warning(&format!(
                         "The AOF is loaded, because it has the data of {rdb_name} and all later writes. To restore the RDB, stop \

@@ -1,8 +1,9 @@
 //! The file `<appendfilename>.covers` beside the AOF's parts. It lists the RDB that the AOF's server has written or loaded, so that a
 //! start can tell it from one that was saved without the AOF or restored. Its lock says that a server has the AOF.
 //!
-//! **A new RDB is listed before it gets its name.** The file has three lines of fixed length, which are overwritten in place: the
-//! present RDB, the next one, and the last one with another name or of another server. A machine has no such file.
+//! **A new RDB is listed before it gets its name.** The file has four lines of fixed length, which are overwritten in place: the
+//! present RDB, the next one, the last one with another name or of another server, and the AOF's [`Extent`] when a shutdown last saved
+//! an RDB. A machine has no such file.
 
 use super::Files;
 use os::fs::File;
@@ -12,6 +13,7 @@ use std::path::Path;
 
 const LINE: usize = 64;
 const OTHERS_AT: u64 = 2 * LINE as u64;
+const SAVED_AT: u64 = 3 * LINE as u64;
 /// Bytes of each end of an RDB that identify it. They hold the time of the snapshot and the checksum.
 const EDGE: u64 = 256;
 /// How long a server that has closed its port may take to exit.
@@ -49,9 +51,34 @@ pub struct Listed {
     pub base_seq: i64,
 }
 
+fn padded(text: &str) -> String {
+    format!("{text:0$}\n", LINE - 1)
+}
+
 fn line(listed: Option<Listed>) -> String {
-    let text = listed.map(|it| format!("{}{}", it.digest.text(), it.base_seq));
-    format!("{:1$}\n", text.unwrap_or_default(), LINE - 1)
+    padded(&listed.map(|it| format!("{}{}", it.digest.text(), it.base_seq)).unwrap_or_default())
+}
+
+/// Identifies the content of an AOF, by its manifest and its size. Every write and every rewrite changes it.
+pub struct Extent(String);
+
+impl Extent {
+    pub fn of(files: &Files) -> Option<Extent> {
+        let manifest = Digest::of(&files.manifest()).ok()?;
+        let size = files.size(&files.read_manifest().ok()?).ok()?;
+        Some(Extent(padded(&format!("saved {}{size}", manifest.text()))))
+    }
+}
+
+/// Records that an RDB has every write of the AOF up to `extent`.
+pub fn write_saved(files: &Files, extent: &Extent) -> io::Result<()> {
+    write_at(files, SAVED_AT, &extent.0)
+}
+
+/// Whether an RDB was saved with every write of the AOF.
+pub fn is_saved(files: &Files) -> bool {
+    let text = os::fs::read_to_string(files.covers()).unwrap_or_default();
+    Extent::of(files).is_some_and(|extent| text.ends_with(&extent.0))
 }
 
 /// See [`Listed::base_seq`]. `None` for an RDB that is not listed.
