@@ -3,6 +3,7 @@
 import os
 import random
 import select
+import statistics
 import time
 
 import pytest
@@ -71,9 +72,9 @@ def test_a_value_that_the_user_has_set_stays(world):
         assert machine.cmd("CONFIG", "GET", "appendfsync") == ["appendfsync", value]
 
 
-def on_separate_disks(world, shape="three"):
+def on_separate_disks(world, shape="three", *args):
     """Each machine has a disk of 1 ms, which `machine.disk` controls and `machine.calls` counts (libs/slow_disk.c)."""
-    machines = Shards(world, 1).machines if shape == "shard" else plan(world)
+    machines = Shards(world, 1, *args).machines if shape == "shard" else plan(world, *args)
     library = preloaded("slow_disk", world.dir)
     for machine in machines:
         machine.disk, machine.calls = machine.dir / "disk", machine.dir / "calls"
@@ -104,6 +105,49 @@ def test_a_write_costs_one_fsync_and_an_idle_group_none(world, shape):
     for action in lambda: [connection.command("INCR", "a") for _ in range(100)], transactions:
         # Now and then one more makes room in the file.
         assert all(100 <= count <= 110 for count in fsyncs_of(machines, action))
+
+
+def test_a_pipeline_shares_its_fsyncs(world):
+    machines = on_separate_disks(world)
+    connection = machines[1].raw()
+    for machine in machines:
+        machine.disk.write_text("50000 0 0")
+
+    def pipeline():
+        connection.send(encode("INCR", "a") * 500)
+        assert [connection.read() for _ in range(500)] == list(range(1, 501))
+
+    # The first write may begin an fsync before the others have arrived.
+    assert all(1 <= count <= 4 for count in fsyncs_of(machines, pipeline))
+
+
+@FULL
+@pytest.mark.parametrize("job", ["rewrite", "backup"])
+def test_a_rewrite_or_a_backup_does_not_multiply_the_wait(world, job):
+    """The disks are so slow that only fsyncs count. The first write into a new file waits for four, and others for two at most."""
+    fsync, archive = 0.2, world.dir / "archive"
+    backup = ["--backup-to", archive, "--backup-snapshot-every", "5s"]
+    machines = on_separate_disks(world, "three", *backup * (job == "backup"))
+    connection = machines[1].raw(SETTLE)
+    connection.command("MSET", *(f"key:{n // 2}" for n in range(20_000)))
+
+    def jobs_done():
+        if job == "backup":
+            return len(list(archive.glob("snapshots/*.rdb.lz4")))
+        return min(machine.log().count("Background AOF rewrite finished successfully") for machine in machines)
+
+    for machine in machines:
+        machine.disk.write_text(f"{fsync * 1e6:.0f} 0 0")
+    wanted, waits, until = jobs_done() + 3, [], time.monotonic() + 2 * SETTLE
+    while jobs_done() < wanted:
+        assert time.monotonic() < until
+        if job == "rewrite" and len(waits) % 20 == 0:
+            for machine in machines:
+                machine.at(machine.data_port, "BGREWRITEAOF")
+        began = time.monotonic()
+        connection.command("INCR", "count")
+        waits.append((time.monotonic() - began) / fsync)
+    assert statistics.median(waits) < 1.5 and max(waits) < (4.5 if job == "rewrite" else 2.5), sorted(waits)[-6:]
 
 
 def test_a_read_of_another_key_waits_for_no_disk(world):

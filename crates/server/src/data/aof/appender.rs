@@ -385,7 +385,9 @@ impl Appender {
     /// A rewrite has replaced everything before the last cut.
     pub fn rewritten(&mut self) {
         self.doubtful &= !self.doubt_ends;
-        self.clear_error();
+        if self.is_idle() {
+            self.clear_error();
+        }
     }
 
     fn time_stamp(&mut self) -> Option<Vec<u8>> {

@@ -155,10 +155,9 @@ impl Files {
         os::fs::rename(&temp, self.manifest())
     }
 
-    /// Lays the next manifest beside the one in force, all of it on disk.
+    /// Lays the next manifest beside the one in force. Only [`Files::sync_dir`] makes its name durable.
     pub fn lay_manifest(&self, manifest: &Manifest) -> std::io::Result<()> {
-        write_synced(&self.temp(".next"), manifest)?;
-        self.sync_dir()
+        write_synced(&self.temp(".next"), manifest)
     }
 
     /// Puts the manifest in force that was laid beside it. Only [`Files::sync_dir`] makes that durable.
@@ -193,7 +192,8 @@ impl Files {
                 Err(error) => error.kind() != std::io::ErrorKind::NotFound,
             }
         });
-        self.write_manifest(manifest)
+        // A power failure may bring the last manifest back, which differs only in its history.
+        self.put_manifest(manifest)
     }
 
     /// The replication position at which the parts end, if they say so.

@@ -386,13 +386,7 @@ impl Writer {
     /// Does what is to be done with what the log has, and syncs if it is time. True if something was
     /// written.
     fn turn(&mut self) -> bool {
-        let mut wrote = {
-            let mut appender = self.appender();
-            // Nobody moves it meanwhile.
-            self.node.align_file_gate();
-            appender.take();
-            appender.write()
-        };
+        let mut wrote = self.write_to_cut();
         while self.appender().is_at_cut() {
             if let Err(error) = self.switch() {
                 self.appender().note_error("syncing", &error);
@@ -412,6 +406,23 @@ impl Writer {
             self.appender().clear_error();
         }
         wrote
+    }
+
+    /// Writes what the log has, as far as the next cut. True if something was written.
+    fn write_to_cut(&self) -> bool {
+        let mut appender = self.appender();
+        // Nobody moves it meanwhile.
+        self.node.align_file_gate();
+        appender.take();
+        appender.write()
+    }
+
+    /// Follows each fsync that a rewrite needs for a manifest or the directory. Under `always` only this thread writes, and a
+    /// reply must not wait for several of those in a row.
+    fn serve_writers(&self) {
+        if self.policy() == AppendFsync::Always && self.node.aof().state() == AofState::On {
+            self.write_to_cut();
+        }
     }
 
     /// Syncs what was written; workers go on writing meanwhile. A failure leaves it in doubt, and writes are refused.
@@ -508,10 +519,12 @@ impl Writer {
         let part = Part::open(&path, true)?;
         let mut after = before.clone();
         after.push_incr(info);
-        if let Err(error) = self.files.lay_manifest(&after) {
+        let laid = self.files.lay_manifest(&after).inspect(|()| self.serve_writers());
+        if let Err(error) = laid.and_then(|()| folder.sync_dir()) {
             let _ = os::fs::remove_file(&path);
             return Err(error);
         }
+        self.serve_writers();
         Ok(NextPart { part, folder, before, after })
     }
 
@@ -615,11 +628,14 @@ impl Writer {
         }
         // Whatever fails now: the next rewrite must not take the names that are in force.
         (self.manifest, self.inventory) = (manifest, Inventory::default());
+        self.serve_writers();
         self.files.sync_dir()?;
+        self.serve_writers();
         if state == AofState::WaitRewrite {
             self.turn_on(base.generation);
         }
         self.collect_garbage();
+        self.serve_writers();
         Ok(())
     }
 
