@@ -188,10 +188,12 @@ impl World {
         assert!(self.is_clean(), "{:?}\n{}", self.violations, self.log_text());
     }
 
-    /// The lines whose first word is `event`, from one host or from all.
+    /// The lines that begin with the words of `event`, from one host or from all.
     pub fn lines(&self, host: Option<HostId>, event: &str) -> Vec<&Line> {
         let matches = |line: &&Line| {
-            line.text.starts_with(event) && line.text.split(' ').next() == Some(event)
+            line.text
+                .strip_prefix(event)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
         };
         self.log.iter().filter(|line| host.is_none() || line.host == host).filter(matches).collect()
     }
