@@ -241,6 +241,7 @@ pub(crate) fn observe(c: &mut Core, m: &mut Master) {
         return;
     };
     if !m.failover.is_idle() {
+        orders::take_up(c, m);
         crate::failover::become_idle_superseded(c, m);
     }
     let leader = find(m, |node| leads(c, m, node));

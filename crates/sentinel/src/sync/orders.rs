@@ -4,7 +4,7 @@ use super::{all, committed, is_loading, is_on, leads, report_of};
 use crate::api::LogLevel;
 use crate::core::Core;
 use crate::info::Which;
-use crate::model::Master;
+use crate::model::{Cause, Failover, Master, Plan};
 use membership::{Ballot, GIVE_UP_MS, Order};
 use std::cmp::Reverse;
 use stdx::MonoMs;
@@ -16,8 +16,8 @@ const NO_MEMBER: &str =
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Switchover {
-    /// The tenure that is to end.
-    from: Ballot,
+    /// The tenure that is to end. `None` while the order waits for the record that turns sync mode on.
+    from: Option<Ballot>,
     since: MonoMs,
     /// A member takes over if the master does not hand over.
     may_force: bool,
@@ -39,7 +39,7 @@ fn give(c: &mut Core, m: &mut Master, which: &Which, order: Order, may_force: bo
     let from = committed(c, m).map(|record| record.ballot).unwrap_or_default();
     which.node_mut(m).into_iter().for_each(|node| node.sync.order = Some(order));
     (m.sync.switchover, m.deadline) =
-        (Some(Switchover { from, since: c.now(), may_force }), c.now());
+        (Some(Switchover { from: Some(from), since: c.now(), may_force }), c.now());
 }
 
 /// Asks the master to hand over.
@@ -71,11 +71,36 @@ pub(crate) fn failover(
     let has_no_choice = is_masterless && best_member(c, m).is_none() && super::auto::applies(c, m);
     if accepts_loss || (has_no_choice && !is_coordinated) {
         accept_loss(c, m)
+    } else if is_entering(c, m) {
+        defer(c, m, !is_coordinated);
+        Ok(())
     } else {
         hand_over(c, m, !is_coordinated)
     }?;
     c.log(LogLevel::Warning, format!("Executing user requested FAILOVER of '{}'", m.name));
     Ok(())
+}
+
+/// Whether this sentinel has voted for sync mode under `auto`, and has not yet heard the result.
+fn is_entering(c: &Core, m: &Master) -> bool {
+    super::auto::applies(c, m) && !committed(c, m).is_some_and(|record| record.is_on)
+}
+
+fn defer(c: &Core, m: &mut Master, may_force: bool) {
+    (m.sync.switchover, m.deadline) =
+        (Some(Switchover { from: None, since: c.now(), may_force }), c.now());
+}
+
+/// Sync mode ends an asynchronous failover. If that was ordered, and no node has been told yet, the order stands.
+pub(super) fn take_up(c: &Core, m: &mut Master) {
+    let (Failover::WaitStart { term, .. } | Failover::SelectReplica { term }) = m.failover else {
+        return;
+    };
+    match term.cause {
+        Cause::Down => {}
+        Cause::Forced | Cause::Planned(Plan::Anyhow) => defer(c, m, true),
+        Cause::Planned(Plan::Coordinated | Plan::Shutdown) => defer(c, m, false),
+    }
 }
 
 fn accept_loss(c: &mut Core, m: &mut Master) -> Result<(), &'static str> {
@@ -115,13 +140,19 @@ fn accept_loss(c: &mut Core, m: &mut Master) -> Result<(), &'static str> {
 /// Ends an order that has been carried out or has had its time.
 pub(super) fn step(c: &mut Core, m: &mut Master) {
     let Some(switchover) = m.sync.switchover else { return };
-    let is_done = m.sync.followed > Some(switchover.from);
+    if switchover.from.is_none()
+        && !is_entering(c, m)
+        && hand_over(c, m, switchover.may_force).is_ok()
+    {
+        return;
+    }
+    let is_done = switchover.from.is_some() && m.sync.followed > switchover.from;
     if !is_done && !c.io.due(switchover.since, ORDER_MS) {
         return;
     }
     m.sync.switchover = None;
     m.replicas.values_mut().chain([&mut m.node]).for_each(|node| node.sync.order = None);
-    match best_member(c, m).filter(|_| switchover.may_force) {
+    match best_member(c, m).filter(|_| switchover.may_force && switchover.from.is_some()) {
         _ if is_done => {}
         Some(member) => give(c, m, &member, Order::TakeOver, false),
         None => c.master_event(LogLevel::Warning, "-failover-abort-slave-timeout", m, ""),

@@ -90,3 +90,19 @@ fn a_replica_that_stops_with_its_master_and_sentinels_keeps_its_claim() {
     assert!(world.lines(None, "+possible-loss").is_empty());
     world.assert_clean();
 }
+
+#[test]
+fn a_failover_that_is_ordered_while_the_group_enters_sync_mode_is_carried_out() {
+    for after_us in (0..16_000).step_by(500) {
+        let config = "replication-mode auto".into();
+        let mut world = group::Options { nodes: 2, config, ..Default::default() }.start();
+        while world.lines(Some(0), "Asking the voters for epoch 1").is_empty() {
+            assert!(world.now_us() < 30_000_000, "the group does not enter sync mode");
+            world.run_us(200);
+        }
+        world.run_us(after_us);
+        world.must(world.sentinels()[0], &["SENTINEL", "FAILOVER", group::NAME]);
+        world.expect(5000, "a switchover", |world| world.masters() == [1]);
+        world.assert_clean();
+    }
+}
