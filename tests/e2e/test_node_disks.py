@@ -124,7 +124,7 @@ def test_a_pipeline_shares_its_fsyncs(world):
 @FULL
 @pytest.mark.parametrize("job", ["rewrite", "backup"])
 def test_a_rewrite_or_a_backup_does_not_multiply_the_wait(world, job):
-    """The disks are so slow that only fsyncs count. The first write into a new file waits for four, and others for two at most."""
+    """Only fsyncs count on disks this slow. The first write into a new file may wait for four, and others for two."""
     fsync, archive = 0.2, world.dir / "archive"
     backup = ["--backup-to", archive, "--backup-snapshot-every", "5s"]
     machines = on_separate_disks(world, "three", *backup * (job == "backup"))
