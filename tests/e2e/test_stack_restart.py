@@ -45,6 +45,14 @@ def test_an_outdated_master_yields_to_its_successor(world):
     assert first.cmd("EXISTS", "early", "late") == 2
 
 
+def test_a_promotion_is_on_disk_before_the_sentinels_announce_it(world):
+    group = stack(world)
+    group.data[0].kill9()
+    successor = group.wait_new_master(group.data[0])
+    successor.kill9()
+    assert "promotions 1" in (successor.dir / f"redoubt-id-{successor.port}").read_text()
+
+
 def test_an_empty_master_yields_to_a_replica(world):
     group = stack(world)
     first = group.data[0]

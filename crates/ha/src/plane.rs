@@ -119,7 +119,7 @@ pub enum Change {
     Promoted,
     /// It has begun to follow a master. All stripes are held.
     Following,
-    /// The role's record has changed. Returns when it is on disk.
+    /// The role's record or identity has changed. Returns when both are on disk.
     RoleRecord,
     /// The group must be told where this node is.
     Address,

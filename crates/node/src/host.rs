@@ -144,7 +144,7 @@ pub trait StateHost {
     fn absolute(&self, dir: &Text) -> Result<Text, String>;
     /// This node has become a replica, or a master. Called under all stripe locks.
     fn role_changed(&self, is_replica: bool);
-    /// Writes the role machine's record, and returns when it is on disk.
+    /// Writes the role machine's record and identity, and returns when they are on disk.
     fn save_role(&self);
     /// Replaces the file of `group-settings`, and returns when it is on disk. Called under all stripe locks.
     fn save_group_settings(&self, text: &[u8]) -> Result<(), String>;

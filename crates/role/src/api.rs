@@ -249,7 +249,7 @@ pub enum Output {
     Follow(Endpoint, Demotion),
     /// Accept no full sync from a master that lacks this replica's data, until a sentinel or an operator orders it.
     KeepData,
-    /// Store the record before replying. Other changes to it may be stored in the background.
+    /// Store the record and the identity before replying. Other changes to them may be stored in the background.
     Persist,
     /// Tell the nodes in [`Identity::peers`] where this node is.
     AnnounceAddress,

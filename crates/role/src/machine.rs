@@ -31,6 +31,8 @@
 //! 3. Every hold has a deadline, except in `Draining` and `HandingOver`, where the replication
 //!    machines time the switchover, and in sync mode, where admission turns it into a refusal. A refusal
 //!    may last until somebody decides.
+//! 4. In a monitored, asynchronous group, a new count of promotions comes with [`Output::Persist`].
+//!    After a restart, only that count tells a successor from its outdated master.
 
 mod claims;
 mod evidence;
@@ -121,6 +123,8 @@ impl RoleMachine {
     /// # Errors
     /// The error reply for a request that the state does not allow.
     pub fn handle_input(&mut self, now: MonoMs, input: Input) -> Result<(), &'static str> {
+        let promotions = self.boot.identity.promotions;
+        let is_start = matches!(input, Input::Start(_));
         match input {
             // These are guesses about a successor, where a sync record knows.
             Input::LinkLost { .. }
@@ -184,6 +188,10 @@ impl RoleMachine {
                 self.count(Transition::ClusterPaused);
             }
             Input::ClusterResume => self.cluster_pause = None,
+        }
+        let needs_claims = self.boot.record.watched && self.appointed.is_none();
+        if needs_claims && !is_start && self.boot.identity.promotions != promotions {
+            self.outputs.push_back(Output::Persist);
         }
         Ok(())
     }

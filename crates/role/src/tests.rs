@@ -383,6 +383,21 @@ fn only_a_promotion_by_the_group_is_counted() {
     }
 }
 
+#[test]
+fn a_new_count_of_promotions_is_stored_at_once_unless_a_sync_record_decides() {
+    let master = Introduction::parse(&format!("{} - 0 promotions=3", "b".repeat(40)));
+    let synced = Input::Synced { master, is_full: false };
+    for input in [Input::Chosen, Input::TakeOver, synced] {
+        for appointed in [None, Some(false)] {
+            let mut rig = Rig::start(demoted());
+            rig.feed(Input::Appointed(appointed));
+            let is_stored = rig.feed(input.clone()).contains(&Output::Persist);
+            assert_eq!(is_stored, appointed.is_none(), "{input:?}");
+            assert!(!rig.feed(input.clone()).contains(&Output::Persist), "{input:?}");
+        }
+    }
+}
+
 fn random_input(prng: &mut Prng) -> Input {
     let (a, b) = (prng.below(2) == 0, prng.below(2) == 0);
     let master = at(if a { "a" } else { "b" });

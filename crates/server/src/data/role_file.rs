@@ -76,11 +76,17 @@ impl RoleFile {
         )
     }
 
-    /// Writes the record now.
+    /// Writes the identity and the record now.
     pub fn save(&self, node: &Arc<Node>) {
-        if let Err(error) = self.store(node, true) {
-            let path = self.path.display();
-            crate::log::write(WARNING, &format!("Cannot save the role in {path}: {error}"));
+        let results = [
+            (&self.identity_path, self.store_identity(node)),
+            (&self.path, self.store(node, true)),
+        ];
+        for (path, result) in results {
+            if let Err(error) = result {
+                let path = path.display();
+                crate::log::write(WARNING, &format!("Cannot save the role in {path}: {error}"));
+            }
         }
         if let Some(assignment) = node.role().ask(|role| role.record().assignment.clone()) {
             compare_masters(node, assignment);
@@ -89,6 +95,11 @@ impl RoleFile {
 
     /// Writes the files that are out of date. The next call retries a failure.
     pub fn refresh(&self, node: &Node) {
+        let _ = self.store_identity(node);
+        let _ = self.store(node, false);
+    }
+
+    fn store_identity(&self, node: &Node) -> io::Result<()> {
         let mut stored = self.stored_identity.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = node.role().ask(|role| {
             // A server that has never been in a group leaves no file.
@@ -98,12 +109,11 @@ impl RoleFile {
                 .filter(|identity| is_needed && stored.as_ref() != Some(identity))
                 .cloned()
         });
-        if let Some(identity) = changed
-            && state_file::replace(&self.identity_path, identity.text().as_bytes(), false).is_ok()
-        {
+        if let Some(identity) = changed {
+            state_file::replace(&self.identity_path, identity.text().as_bytes(), false)?;
             *stored = Some(identity);
         }
-        let _ = self.store(node, false);
+        Ok(())
     }
 
     fn store(&self, node: &Node, even_if_unchanged: bool) -> io::Result<()> {
