@@ -180,5 +180,6 @@ def test_up_keeps_its_charts_and_shows_its_router(world):
     first = start().wait(CHARTS)[0]
     up.on_dir("down")
     session = start()
-    assert session.wait(CHARTS)[0] == first
+    # The group's memory is that of its present master, which may be another node now.
+    assert session.wait(CHARTS)[0] | {"memory": None} == first | {"memory": None}
     session.wait("state", lambda state: [router["state"] for router in state["routers"]] == ["routing"])

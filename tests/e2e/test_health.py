@@ -114,7 +114,7 @@ def test_a_machine_that_is_too_small_fails_the_status_and_is_passed_over(world):
 
 @pytest.mark.full
 def test_a_possible_loss_warns_until_it_is_confirmed(world):
-    machines = found(world)
+    machines = found(world, "--appendfsync", "everysec")
     first = machines[0]
     assert "no possible loss" in first.group("confirm-loss")
     assert first.at(first.port, "INCR", "n") == 1

@@ -231,7 +231,7 @@ def test_a_loss_is_accepted_and_confirmed(group):
     status = group.until("the group is blocked", lambda now: "accept-loss" in str(findings(now).get("blocked")))
     assert_fields(status, state="blocked", master=None)
     assert_fields(findings(status)["blocked"], level="failure", machine=None)
-    heading = "mymaster: blocked, sync mode, <n> copies on 3 machines"
+    heading = "mymaster: blocked, sync mode, <n> cop<any> on 3 machines"
     assert_lines(group.run("status", code=1), heading, "Blocked, <any>")
     if group.has_shards:
         shard, kept = "Shard 1: ", f"{title(master)} may have writes that no other machine has. Blocked,"

@@ -65,6 +65,8 @@ class Life:
         self.machines.clear()
         for machine in [self.fleet.plan_machine(kind) for _ in range(count)]:
             machine.start()
+        if self.backups.series:
+            self.machines[0].group("start-empty", via="host")
         if self.fleet.source:
             self.settle()
         else:
