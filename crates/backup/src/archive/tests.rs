@@ -400,7 +400,7 @@ fn a_slot_has_no_gap_although_its_masters_show_the_move_at_other_times() {
         );
     }
     let via_third = index(vec![claims(0, giving, [200, 300]), claims(1, taking, [500, 600])]);
-    assert_eq!(via_third.gaps(), [Gap { from: 200, to: 599 }]);
+    assert_eq!(via_third.gaps(), [Gap { from: 201, to: 599 }]);
 }
 
 #[test]
@@ -502,7 +502,7 @@ fn a_slot_that_left_and_returned_between_two_samples_makes_a_gap() {
     index.chains[0].note_gain((50, 60), 1000, 8000);
     assert_eq!(spans(&index), [(100, 9000, true)], "slots that it lacks at either end are no news");
     (0..2).for_each(|_| index.chains[0].note_gain((40, 49), 1000, 8000));
-    assert_eq!(spans(&index), [(100, 999, true), (8001, 9000, true)]);
+    assert_eq!(spans(&index), [(100, 999, true), (1000, 1000, false), (8001, 9000, true)]);
 }
 
 #[test]
@@ -520,7 +520,7 @@ fn a_failover_keeps_the_last_write_restorable_unless_it_discards_that() {
 fn config_epochs_tell_whether_slots_may_have_left_and_returned() {
     let whole = vec![(100, 9000, true)];
     let pooled = vec![(100, 1000, true), (1001, 8000, false), (8001, 9000, true)];
-    let gap = vec![(100, 999, true), (8001, 9000, true)];
+    let gap = vec![(100, 999, true), (1000, 1000, false), (8001, 9000, true)];
     for (case, node, all, is_watched, expected) in [
         ("nothing has changed", "a", [1, 2], false, &whole),
         ("only the other shard has a new epoch", "a", [1, 7], false, &whole),
@@ -557,4 +557,18 @@ fn a_slot_may_have_left_in_the_millisecond_of_its_last_sample() {
     let target = shard(1, &[(100, (51, 99), None), (300, (50, 99), None)]);
     let index = index(vec![source, target]);
     assert_eq!([199, 200].map(|time| holders(&index, time, 50)), [vec![0], vec![1, 0]]);
+}
+
+#[test]
+fn the_newest_point_stays_restorable_when_a_gap_follows_it() {
+    let whole = [(100, (0, 99), None), (200, (0, 99), None)];
+    let mut index = index(vec![shard(0, &whole)]);
+    assert_eq!(index.newest(), Some(200));
+    let half = [(600, (0, 49), None), (900, (0, 49), None)];
+    index.chains = vec![
+        shard(0, &[whole, half].concat()),
+        shard(1, &[(700, (50, 99), None), (900, (50, 99), None)]),
+    ];
+    assert_eq!(spans(&index), [(100, 199, true), (200, 200, false), (700, 900, true)]);
+    assert_eq!(index.point(200).map(|point| point.time), Some(199));
 }

@@ -83,8 +83,15 @@ pub struct Span {
 
 impl Index {
     /// How to rebuild a moment; `None` if the archive does not cover it.
+    ///
+    /// A moment stays restorable when the archive grows. A later claim can put the last millisecond of the claim before it in
+    /// doubt, so the millisecond before stands in for that one.
     pub fn point(&self, time: i64) -> Option<Point<'_>> {
-        self.point_among(self.chains.iter(), time)
+        self.point_among(self.chains.iter(), time).or_else(|| {
+            let mut changes = self.chains.iter().flat_map(|chain| chain.claims.array_windows());
+            changes.find(|[last, _]| last.until == time)?;
+            Some(Point { is_exact: false, ..self.point_among(self.chains.iter(), time - 1)? })
+        })
     }
 
     fn point_among<'a>(
