@@ -118,7 +118,7 @@ def test_the_stopped_master_comes_back_without_a_full_sync(world):
     new.client().set("after", 1)
     old.start()
     group.wait_converged()
-    assert old.cmd("GET", "after") == "1"
+    wait_until(lambda: old.cmd("GET", "after") == "1", "the old master has caught up")
     assert int(new.info("stats")["sync_full"]) == before
 
 

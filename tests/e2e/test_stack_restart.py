@@ -42,6 +42,7 @@ def test_an_outdated_master_yields_to_its_successor(world):
     assert "READONLY" in str(first.raw().command("SET", "doomed", 1))
     master = group.wait_new_master(first)
     first.wait_replica_of(master)
+    same_data(first, master)
     assert first.cmd("EXISTS", "early", "late") == 2
 
 
