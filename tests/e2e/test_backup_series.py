@@ -58,6 +58,7 @@ def test_the_recipe_for_a_total_loss(world):
     for machine in machines:
         machine.wipe()
         machine.start()
+    first.wait_log("start-empty", timeout=RECOVERY)
     first.group("start-empty", REDOUBT_PASSWORD=PASSWORD)
     wait_whole(machines)
     archive.wait_current()

@@ -66,6 +66,7 @@ class Life:
         for machine in [self.fleet.plan_machine(kind) for _ in range(count)]:
             machine.start()
         if self.backups.series:
+            self.machines[0].wait_log("start-empty", timeout=SETTLE)
             self.machines[0].group("start-empty", via="host")
         if self.fleet.source:
             self.settle()
