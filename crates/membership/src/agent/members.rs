@@ -202,7 +202,7 @@ impl Agent {
             || next.ledger.partners().next().is_some();
         next.excluded = if next.is_auto { self.excluded_nodes(&next) } else { Vec::new() };
         self.choose_members(&mut next);
-        let own = next.members.iter().filter(|member| !next.ledger.guests.contains(&member.name));
+        let own = next.members.iter().filter(|member| self.belongs_here(member, &next));
         let nodes: BTreeSet<Id> = own.map(|member| member.node).collect();
         next.had_three |=
             nodes.len() >= 3 && !is_stalled && !next.is_auto && !self.facts.resets_minimum;
@@ -318,6 +318,14 @@ impl Agent {
             };
             self.members.is_busy |= replica.joining != Joining::No;
         }
+    }
+
+    /// Whether a member is known to be no guest. A replica can be in sync before the cluster bus has told that.
+    fn belongs_here(&self, member: &Member, record: &Record) -> bool {
+        let is_known = !self.in_cluster()
+            || member.incarnation == self.facts.incarnation
+            || self.facts.siblings.contains(&member.name);
+        is_known && !record.ledger.guests.contains(&member.name)
     }
 
     /// Whether writes should stop waiting for this member.
