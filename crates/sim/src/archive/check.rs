@@ -53,6 +53,13 @@ fn awaits_new_shard(gap: Gap, index: &Index) -> bool {
     })
 }
 
+/// Whether a gap lasts from the end of a shard's chain until shards that were followed throughout have all its slots.
+fn ends_drained_shard(gap: Gap, index: &Index) -> bool {
+    let chains = || index.chains.iter();
+    chains().any(|chain| chain.end() == gap.from - 1)
+        && chains().all(|chain| !(gap.from..=gap.to + 1).contains(&chain.start()))
+}
+
 impl World {
     fn backup_state(&self) -> &Backup {
         self.archive.as_ref().expect("the scene has a backup")
@@ -107,7 +114,8 @@ impl World {
         let seen = &self.backup_state().seen;
         let causes = seen.sightings.iter().map(|(gap, index, seen_at)| {
             let unseen = || awaits_new_shard(*gap, index).then_some("a new shard had no snapshot yet");
-            self.cause_of(*gap, *seen_at, seen).or_else(unseen).ok_or_else(|| {
+            let drained = || ends_drained_shard(*gap, index).then_some("a shard gave its last slots away");
+            self.cause_of(*gap, *seen_at, seen).or_else(unseen).or_else(drained).ok_or_else(|| {
                 let (from, to) = (gap.from - START_MS, gap.to - START_MS);
                 format!("the archive has a gap from {from} to {to} ms, although the log was kept: {index:?}")
             })
