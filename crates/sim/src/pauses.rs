@@ -103,7 +103,7 @@ impl Scene {
         let count = if shape == Shape::Five { 5 } else { 3 };
         let hosts = Vec::from_iter((0..count).map(|_| world.add(Program::Machine, "")));
         let peers = Vec::from_iter(hosts.iter().map(|host| world.sim.name(*host))).join(",");
-        // The minimum would reach 2 after a minute. Fewer databases and threads only make the run cheaper.
+        // Fewer databases and threads only make the run cheaper.
         let arguments = format!(
             "--peers {peers} --dir /data --password {PASSWORD} --sync-min-copies 2 --databases 1 --threads 1 {options} {}",
             if shape == Shape::Shard { "--shards 1" } else { "" }

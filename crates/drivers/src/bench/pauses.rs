@@ -16,8 +16,7 @@ use crate::machines::Machines;
 use crate::paths;
 use etcd::Etcd;
 
-/// The minimum would reach 2 after a minute.
-const DIRECTIVES: &[(&str, &str)] = &[("dir", "data"), ("sync-min-copies", "2")];
+const DIRECTIVES: &[(&str, &str)] = &[("dir", "data")];
 const WRITE_PERIOD: Duration = Duration::from_millis(10);
 const FAULT: Duration = Duration::from_secs(4);
 

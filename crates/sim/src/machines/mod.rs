@@ -267,7 +267,6 @@ impl lasting::Group for Scene {
 /// Runs a seed in which one of three machines has a fault that never heals.
 pub fn run_lasting(seed: u64) -> World {
     let (mut scene, plan) = (Scene::new(seed, 3), Plan::new(seed, None));
-    // The automatic minimum becomes 2 only after a minute.
     let minimum = pick(&mut scene.world.prng, &["auto", "2"]);
     scene.arguments +=
         &format!(" --down-after-milliseconds {} --sync-min-copies {minimum}", plan.down_after());

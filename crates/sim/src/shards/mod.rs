@@ -180,7 +180,6 @@ pub fn run_lasting(seed: u64) -> World {
     let shards = pick(&mut Prng::new(seed ^ 0x5a_4d5), &[1, 1, 1, 2]);
     let (mut scene, plan) =
         (Scene::new(seed, shards, shards * COPIES), Plan::new(seed, Some(16380)));
-    // The automatic minimum becomes 2 only after a minute. Before that, a master that no replica reaches may go on alone.
     scene.arguments +=
         &format!(" --down-after-milliseconds {} --sync-min-copies 2 --spread 0", plan.down_after());
     for (host, zone) in std::mem::take(&mut scene.hosts) {
