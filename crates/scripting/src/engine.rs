@@ -515,14 +515,18 @@ fn read_command(
                 }
                 out.push(text);
             }
-            Item::Number(number) => match whole(number) {
-                Some(number) => out.push(itoa::Buffer::new().format(number).as_bytes()),
-                None => {
-                    let mut text = Vec::new();
-                    stdx::format_f64(&mut text, number);
-                    out.push(&text);
+            // Adding zero turns minus zero into zero.
+            Item::Number(number) => {
+                match whole(number + 0.0).filter(|it| it.unsigned_abs() <= 1 << 62) {
+                    Some(number) => out.push(itoa::Buffer::new().format(number).as_bytes()),
+                    None if number.is_nan() && number.is_sign_negative() => out.push(b"-nan"),
+                    None => {
+                        let mut text = Vec::new();
+                        stdx::format_f64(&mut text, number);
+                        out.push(&text);
+                    }
                 }
-            },
+            }
             _ => return Err(NO_TEXT),
         }
     }

@@ -84,6 +84,32 @@ pub const SCRIPTS: &[&str] = &[
     "#!lua\nreturn redis.call('incr', KEYS[1])",
 ];
 
+/// Lua expressions for numbers at the edges of the conversions.
+#[rustfmt::skip]
+const NUMBERS: &[&str] = &[
+    "0", "-tonumber('0')", "0/0", "-(0/0)", "1/0", "-1/0", "0.1", "1/3", "-1.5", "1e-5", "1.5e-7", "5e-324", "2^31", "-2^31 - 1", "2^32",
+    "1e14", "1e15", "2^52 + 0.5", "2^53", "2^53 + 2", "1e17", "2^62", "-2^62", "2^62 + 1024", "-2^62 - 1024", "5e18", "2^63 - 1024",
+    "2^63", "-2^63", "2^64", "1e21", "1e100", "1.7976931348623157e308",
+];
+
+/// What scripts do with such a number `n`.
+const USES_OF_NUMBERS: &[&str] = &[
+    "return redis.call('echo', n)",
+    "redis.call('set', KEYS[1], 10) return {redis.pcall('incrby', KEYS[1], n), redis.call('get', KEYS[1])}",
+    "redis.call('del', KEYS[1]) redis.call('rpush', KEYS[1], n, 'b') return redis.pcall('lrange', KEYS[1], n, -1)",
+    "redis.call('del', KEYS[1]) return {redis.pcall('zadd', KEYS[1], n, 'a'), redis.call('zscore', KEYS[1], 'a')}",
+    "return {n, tostring(n), n .. '', string.format('%d %.17g', n, n)}",
+    "return {double = n}",
+    "return {bit.tobit(n), cmsgpack.pack(n), struct.pack('>i8', n)}",
+    "return {pcall(cjson.encode, {n})}",
+    "return n == n and {pcall(cjson.encode, {[n] = 1})}",
+];
+
+/// A script with one key. Redis before 7.2 writes such numbers differently.
+pub fn with_edge_number(random: &mut Gen) -> Vec<u8> {
+    [b"local n = ", &random.one_of(NUMBERS)[..], b" ", &random.one_of(USES_OF_NUMBERS)].concat()
+}
+
 /// Scripts that fail.
 pub const FAILING: &[&str] = &[
     "error('x')",

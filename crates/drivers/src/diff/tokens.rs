@@ -110,6 +110,7 @@ const TOKENS: &[(&str, Token)] = &[
     ("cfg", |draw| draw.one_of(CONFIG_NAMES)),
     ("junk", Gen::junk),
     ("lua", |draw| draw.one_of(super::scripts::SCRIPTS)),
+    ("luanum", super::scripts::with_edge_number),
     ("luabad", |draw| draw.one_of(super::scripts::FAILING)),
     ("libcode", |draw| draw.one_of(super::scripts::LIBRARIES)),
 ];

@@ -94,7 +94,10 @@ fn array_length(
     let (mut highest, mut items) = (0i64, 0i64);
     stack.for_each(table, |stack, key, _| {
         (highest, items) = match stack.get(key) {
-            Item::Number(index) if index >= 1.0 && index.floor() == index => {
+            // In Redis a larger index makes the table an object, as with IDs or times for keys.
+            Item::Number(index)
+                if (1.0..=i32::MAX.into()).contains(&index) && index.floor() == index =>
+            {
                 (highest.max(index as i64), items + 1)
             }
             _ => (0, 0),

@@ -505,3 +505,30 @@ fn decoded_arrays_with_holes_are_as_long_as_in_redis() {
         ("local t = cjson.decode('[1]') t[4] = 4 return #t", ":1"),
     ]);
 }
+
+/// As Redis 8.8 and Valkey 9.1 answered.
+#[test]
+fn numbers_become_arguments() {
+    for (number, text) in [
+        ("-tonumber('0')", "0"),
+        ("2^53", "9007199254740992"),
+        ("-2^62", "-4611686018427387904"),
+        ("2^62 + 1024", "4611686018427389000"),
+        ("5e18", "5e+18"),
+        ("-2^63", "-9223372036854776000"),
+        ("0.1", "0.1"),
+        ("5e-324", "5e-324"),
+        ("-1/0", "-inf"),
+        ("math.abs(0/0)", "nan"),
+        ("-math.abs(0/0)", "-nan"),
+    ] {
+        let mut host = Notes::default();
+        run_on(&mut engine(), &mut host, &format!("redis.call('get', {number})"));
+        assert_eq!(host.calls, [format!("get {text}")]);
+    }
+}
+
+#[test]
+fn a_table_with_a_large_number_for_a_key_is_encoded_as_an_object() {
+    check(&[("return cjson.encode({[2^31] = 1})", r#"$16 {"2147483648":1}"#)]);
+}
