@@ -2,7 +2,7 @@
 //! the same, and stays so through the path's changes.
 #![no_main]
 
-use json::{Budget, Condition, DEPTH_MAX, Document, Path, Value, Width};
+use json::{Budget, Condition, DEPTH_MAX, Document, Merged, Path, Value, Width};
 
 fn check(document: &Document) {
     let text = document.view().to_text();
@@ -24,12 +24,23 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     };
     let original = Document::from(value.clone());
     check(&original);
-    let Ok(path) = Path::parse(path.trim_ascii_end()) else { return };
+    let Ok(path) = Path::parse(path.strip_suffix(b"\n").unwrap_or(path)) else { return };
+    if let Some(text) = path.plain_text() {
+        let plain = Path::parse(text).expect("a plain text is a path");
+        assert!(plain.plain_text().is_none() && plain.is_legacy() == path.is_legacy());
+        if let (Ok(ours), Ok(theirs)) =
+            (path.select(value.view(), budget), plain.select(value.view(), budget))
+        {
+            assert!(
+                ours.len() == theirs.len() && ours.iter().zip(theirs).all(|(a, b)| a.equals(b))
+            );
+        }
+    }
     for change in 0..4 {
         let mut document = original.clone();
         let result = match change {
             0 => document.set(&path, &value, Condition::Always, budget),
-            1 => document.merge(&path, &value, budget),
+            1 => document.merge(&path, &value, true, budget).map(|it| it != Merged::Nothing),
             2 => document.delete(&path, budget).map(|count| count > 0),
             _ => document.clear(&path, budget).map(|count| count > 0),
         };

@@ -1,6 +1,7 @@
 """JSON documents and Bloom filters where they meet the other features."""
 
 import json
+import socket
 import subprocess
 import threading
 import time
@@ -8,15 +9,16 @@ import time
 import pytest
 
 from backup_support import Archive, contents, moment
-from files import rewrite
+from files import rewrite, wait_aof_complete
 from group_shapes import Group
-from harness import PRODUCT, RespError, redoubt_binary, same_data, wait_until
+from harness import PRODUCT, RespError, encode, redoubt_binary, same_data, wait_until
 from network import Proxy
 from node_support import SETTLE
 from test_eviction import MIB
 from test_memory import number
 from test_memory_limit import capped
 from test_node_from import address, follow, source, wait_note
+from wire import Raw
 
 pytestmark = pytest.mark.redoubt_only
 FULL = pytest.mark.full
@@ -203,6 +205,48 @@ def test_a_replica_drops_its_older_replica_when_such_a_key_arrives(world):
     master.cmd("BF.ADD", "filter", 1)
     older.wait_log("does not support JSON documents and Bloom filters")
     assert older.info("replication")["master_link_status"] == "down"
+
+
+# What Redis 8 or Redoubt 0.5.0 may have logged, although a master no longer does.
+FOREIGN_LOG = b"".join(encode(*words) for words in [
+    ("SELECT", 0),
+    ("JSON.SET", "doc", "$", '{"a":["x","y"],"r":{"r":{}}}'),
+    ("JSON.ARRPOP", "doc", "FORMAT", "EXPAND", "$.a"),
+    ("JSON.MSET", "doc", "$.no.parent", 1, "doc", "$.n ", 2),
+    ("JSON.DEL", "doc", '$.a[?(@=~"(")]'),
+    ("JSON.MERGE", "doc", "$..r", '{"h":1}'),
+])
+AS_IN_REDIS = '{"a":["x"],"r":{"r":{"h":1},"h":1},"n":2}'
+AS_IN_RELEASE = '{"a":["x"],"r":{"r":{},"h":1},"n":2}'
+
+
+def test_an_aof_of_redis_loads_to_the_same_document(world):
+    node = world.server(PRODUCT, "appendonly yes", start=False)
+    (node.dir / "appendonly.aof").write_bytes(FOREIGN_LOG)
+    assert node.start().cmd("JSON.GET", "doc") == AS_IN_REDIS
+    node.restart()
+    assert node.cmd("JSON.GET", "doc") == AS_IN_REDIS
+
+
+@pytest.mark.parametrize(("version", "document"), [(b"8.8.0", AS_IN_REDIS), (b"7.4.0", AS_IN_RELEASE)], ids=["redis", "release"])
+def test_a_stream_means_what_its_master_meant(world, version, document):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(SETTLE)
+        replica = world.server(PRODUCT, "appendonly yes", f"replicaof 127.0.0.1 {listener.getsockname()[1]}")
+        master = Raw.accept(listener)
+    while (name := master.read()[0].upper()) != b"PSYNC":
+        master.send(b"+PONG\r\n" if name == b"PING" else b"+OK\r\n")
+    rdb = b"REDIS0010\xfa\x09redis-ver\x05" + version + b"\xff" + bytes(8)
+    master.send(b"+FULLRESYNC %s 0\r\n$%d\r\n%s" % (b"a" * 40, len(rdb), rdb))
+    replica.wait_link_up()
+    wait_aof_complete(replica)
+    second = world.server(PRODUCT, f"replicaof 127.0.0.1 {replica.port}")
+    second.wait_link_up()
+    master.send(FOREIGN_LOG)
+    wait_until(lambda: second.offset() >= len(FOREIGN_LOG), "the stream has been applied")
+    assert replica.cmd("JSON.GET", "doc") == second.cmd("JSON.GET", "doc") == document
+    replica.restart()
+    assert replica.cmd("JSON.GET", "doc") == document
 
 
 def test_a_backup_brings_back_each_moment(world):

@@ -204,6 +204,9 @@ impl Dataset {
                 Event::Aux { name: settings::NAME, value: [0, image @ ..] } => {
                     self.extras.settings = Some(image.into())
                 }
+                Event::Aux { name, value } if keyspace::LogOrigin::is_shown_by(name, value) => {
+                    self.space.log_origin().set(true)
+                }
                 Event::SelectDb(number) => db = database(Some(number))?,
                 Event::Function(source) => self.add_library(source)?,
                 Event::Key(record) => {

@@ -11,6 +11,7 @@ mod ctx;
 mod cursors;
 mod error;
 mod longdouble;
+mod protocol;
 mod size;
 mod spec;
 #[cfg(test)]

@@ -19,6 +19,9 @@ pub struct Budget<'a> {
     steps: usize,
     more_steps: usize,
     size_max: usize,
+    /// The memory by which its documents may still grow.
+    storable: usize,
+    is_client: bool,
     memory: Option<&'a mut dyn FnMut(usize) -> bool>,
 }
 
@@ -29,8 +32,15 @@ impl<'a> Budget<'a> {
             steps: STEPS,
             more_steps: MORE_STEPS_MAX,
             size_max: SIZE_MAX,
+            storable: usize::MAX,
+            is_client: true,
             memory: Some(memory),
         }
+    }
+
+    /// Limits the memory by which the request's documents may grow.
+    pub fn storing_at_most(self, bytes: usize) -> Budget<'a> {
+        Budget { storable: bytes, ..self }
     }
 
     /// For a document that a server has stored, which may have any size.
@@ -40,7 +50,14 @@ impl<'a> Budget<'a> {
 
     /// For a master's commands, which it has already accepted.
     pub fn unlimited() -> Budget<'a> {
-        Budget { steps: usize::MAX, more_steps: 0, size_max: usize::MAX, memory: None }
+        Budget {
+            steps: usize::MAX,
+            more_steps: 0,
+            size_max: usize::MAX,
+            storable: usize::MAX,
+            is_client: false,
+            memory: None,
+        }
     }
 
     /// Adds the steps for a few walks over this document.
@@ -57,11 +74,25 @@ impl<'a> Budget<'a> {
         if fits { Ok(()) } else { Err(Error::NoMemory) }
     }
 
+    /// Counts the growth of one of several documents.
+    pub fn store(&mut self, bytes: usize) -> Result<(), Error> {
+        self.may_store(bytes).map(|()| self.storable -= bytes)
+    }
+
+    #[inline]
+    pub(crate) fn may_store(&self, bytes: usize) -> Result<(), Error> {
+        if bytes <= self.storable { Ok(()) } else { Err(Error::NoMemory) }
+    }
+
     /// Counts steps that are taken next.
     #[inline]
     pub fn spend(&mut self, steps: usize) -> Result<(), Error> {
         self.steps = self.steps.checked_sub(steps).ok_or(Error::TooMuchWork)?;
         Ok(())
+    }
+
+    pub(crate) fn is_client(&self) -> bool {
+        self.is_client
     }
 
     pub(crate) fn size_max(&self) -> usize {

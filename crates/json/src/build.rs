@@ -77,7 +77,9 @@ impl<'a, 'b> Builder<'a, 'b> {
         if !(matches!(value, Built::Packed(_)) && self.fits(open)) {
             let (value, at) = (self.take(value)?, open.count);
             self.budget.allocate(ELEMENT_BYTES)?;
-            self.tree(open)?.insert(at, value);
+            let tree = self.tree(open)?;
+            tree.insert(at, value);
+            self.budget.may_store(tree.size().memory)?;
         }
         open.count += 1;
         Ok(())
@@ -112,7 +114,7 @@ impl<'a, 'b> Builder<'a, 'b> {
         {
             tree.push_member(name, value);
         }
-        Ok(())
+        self.budget.may_store(tree.size().memory)
     }
 
     /// Moves the array or object out of the buffer, at whose end it lies.

@@ -3,7 +3,9 @@
 //! A change of one value checks before it writes. Any other change keeps a clone, which it puts back if it fails.
 
 use crate::path::Location;
-use crate::{Budget, DEPTH_MAX, Error, Kind, Path, Size, Step, Value, View};
+use crate::{
+    Budget, DEPTH_MAX, Error, Kind, Path, Printer, Size, Step, Stopped, Style, Value, View,
+};
 use smallvec::{SmallVec, smallvec};
 use std::cmp::{Ordering, Reverse};
 
@@ -23,6 +25,34 @@ pub enum Condition {
     IfAbsent,
     /// Only if it has one.
     IfPresent,
+}
+
+/// What JSON.MERGE has changed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Merged {
+    /// The path has no match.
+    Nothing,
+    /// No match lies within another, or the patch has replaced the outer ones.
+    Separate,
+    /// The result depends on whether inner matches count.
+    Nested {
+        /// The whole document afterwards.
+        text: Vec<u8>,
+    },
+}
+
+/// What a change adds to each match at most.
+#[derive(Clone, Copy)]
+pub struct Growth {
+    /// For a match to which the change applies.
+    pub size: Size,
+    /// Whether it applies to a value of this kind.
+    pub applies: fn(Kind<'_>) -> bool,
+}
+
+impl Growth {
+    /// For a change that adds nothing.
+    pub const NONE: Growth = Growth { size: Size { data: 0, memory: 0 }, applies: |_| false };
 }
 
 /// Where a value is to be written.
@@ -93,6 +123,14 @@ fn outermost(mut locations: Vec<Location<'_>>) -> Vec<Location<'_>> {
     locations
 }
 
+/// The text for a log, which copies it a few times.
+fn text_within(root: View<'_>, budget: &mut Budget<'_>) -> Result<Vec<u8>, Error> {
+    let mut text = Vec::new();
+    let mut on_piece = |text: &mut Vec<u8>| budget.allocate(4 * text.len()).map_err(|_| Stopped);
+    let result = Printer::new(&mut text, Style::default(), &mut on_piece).value(root);
+    result.map(|()| text).map_err(|Stopped| Error::NoMemory)
+}
+
 impl From<Value> for Document {
     fn from(root: Value) -> Document {
         Document(Box::new(root))
@@ -135,6 +173,11 @@ impl Document {
         }
     }
 
+    /// No estimate shows which packed values become trees.
+    fn check_memory(&self, before: Size, budget: &Budget<'_>) -> Result<(), Error> {
+        budget.may_store(self.0.size().memory.saturating_sub(before.memory))
+    }
+
     /// `change` also gets the value as it was before.
     fn atomically<T>(
         &mut self,
@@ -159,14 +202,32 @@ impl Document {
         self.write(path, value, condition, false, budget)
     }
 
-    /// JSON.MERGE. False if it has written nothing.
+    /// JSON.MERGE. With `merges_inner` it also patches the matches within other matches, as far as the earlier patches leave them.
     pub fn merge(
         &mut self,
         path: &Path<'_>,
         patch: &Value,
+        merges_inner: bool,
         budget: &mut Budget<'_>,
-    ) -> Result<bool, Error> {
-        self.write(path, patch, Condition::Always, true, budget)
+    ) -> Result<Merged, Error> {
+        if path.is_definite() || !matches!(patch.view().kind(), Kind::Object(_)) {
+            let has_written = self.write(path, patch, Condition::Always, true, budget)?;
+            return Ok(if has_written { Merged::Separate } else { Merged::Nothing });
+        }
+        self.atomically(|document, before| {
+            let all = path.locate(before, budget)?;
+            budget.allocate(all.iter().map(|it| size_of_val(it) + size_of_val(&it[..])).sum())?;
+            let outer = outermost(all.clone());
+            let is_nested = outer.len() < all.len();
+            let locations = if is_nested && merges_inner { all } else { outer }.into();
+            if !document.write_at(&Target { locations, new_member: None }, patch, true, budget)? {
+                return Err(Error::IndefinitePath);
+            }
+            Ok(match is_nested {
+                true => Merged::Nested { text: text_within(document.view(), budget)? },
+                false => Merged::Separate,
+            })
+        })
     }
 
     /// Writes at a target that was found in an earlier state. What has gone since, or has come since, is left alone.
@@ -214,11 +275,15 @@ impl Document {
         if above > 0 && above + value.view().depth() > DEPTH_MAX {
             return Err(Error::TooDeep);
         }
-        let (copies, size) = (target.locations.len() - 1, value.size());
+        let (copies, size, before) = (target.locations.len() - 1, value.size(), self.0.size());
+        if !merges && size.data.saturating_mul(copies) > budget.size_max().max(before.data) {
+            return Err(Error::TooLarge);
+        }
+        budget.may_store(size.memory.saturating_mul(copies + 1))?;
         budget
             .allocate((size.memory + CHANGE_BYTES).saturating_mul(copies + usize::from(merges)))?;
         budget.spend(if merges { size.data.saturating_mul(4 * copies) } else { 0 })?;
-        let (before, mut has_written) = (self.0.size().data, false);
+        let mut has_written = false;
         for (at, location) in target.locations.iter().enumerate() {
             let copy = (at > 0).then(|| value.unshared());
             let value = copy.as_ref().unwrap_or(value);
@@ -237,7 +302,11 @@ impl Document {
                 true
             });
             has_written |= written == Some(true);
-            self.check_size(before, budget)?;
+            self.check_size(before.data, budget)?;
+            // One location may have been written in place, so it is too late to refuse it.
+            if copies > 0 {
+                self.check_memory(before, budget)?;
+            }
         }
         Ok(has_written)
     }
@@ -283,20 +352,21 @@ impl Document {
 
     /// Calls `change` for each match with its location, and returns the results in the order of the matches.
     ///
-    /// `change` adds at most `growth` to a match, checks the depth of what it adds, and changes nothing if it fails. It answers
+    /// `change` adds at most `growth`, checks the depth of what it adds, and changes nothing if it fails. It answers
     /// `None` for a value of the wrong kind. Inner values come first, because a change of an array moves its elements.
     pub fn change_each<T>(
         &mut self,
         path: &Path<'_>,
-        growth: Size,
+        growth: Growth,
         budget: &mut Budget<'_>,
         mut change: impl FnMut(&mut Value, &[Step<'_>], &mut Budget<'_>) -> Result<Option<T>, Error>,
     ) -> Result<SmallVec<[Option<T>; 1]>, Error> {
-        if path.is_definite() && !self.may_outgrow(growth.data, budget) {
+        if path.is_definite() && !self.may_outgrow(growth.size.data, budget) {
             let Some(location) = path.locate_definite(self.view()) else {
                 return Ok(SmallVec::new());
             };
-            budget.allocate(growth.memory)?;
+            budget.may_store(growth.size.memory)?;
+            budget.allocate(growth.size.memory)?;
             let result = self.0.update(&location, |value| change(value, &location, budget));
             return Ok(smallvec![result.transpose()?.flatten()]);
         }
@@ -304,13 +374,22 @@ impl Document {
             let mut locations =
                 Vec::from_iter(path.locate(before, budget)?.into_iter().enumerate());
             locations.sort_by_key(|(_, location)| Reverse(location.len()));
-            budget.allocate(growth.memory.saturating_mul(locations.len()))?;
+            if growth.size.memory > 0 {
+                let values = locations.iter().filter_map(|(_, location)| {
+                    location.iter().try_fold(before, |parent, step| parent.child(*step))
+                });
+                let count = values.filter(|value| (growth.applies)(value.kind())).count();
+                let bytes = growth.size.memory.saturating_mul(count);
+                budget.may_store(bytes)?;
+                budget.allocate(bytes)?;
+            }
             let mut results = SmallVec::from_iter(locations.iter().map(|_| None));
             for (index, location) in &locations {
                 budget.allocate(CHANGE_BYTES)?;
                 let result = document.0.update(location, |value| change(value, location, budget));
                 results[*index] = result.transpose()?.flatten();
                 document.check_size(before.size().data, budget)?;
+                document.check_memory(before.size(), budget)?;
             }
             Ok(results)
         })

@@ -25,6 +25,8 @@ pub enum Error {
     TooLarge,
     /// The paths need more steps than the [`Budget`](crate::Budget) has.
     TooMuchWork,
+    /// A regular expression is malformed.
+    BadPattern,
     /// A regular expression exceeds its limits.
     LargePattern,
     /// The budget's owner has refused memory.
@@ -57,6 +59,7 @@ impl fmt::Display for Error {
             }
             Error::TooLarge => write!(f, "a JSON document may have at most {} MiB", SIZE_MAX >> 20),
             Error::TooMuchWork => f.write_str("the path needs too many steps for this document"),
+            Error::BadPattern => f.write_str("the path's regular expression is invalid"),
             Error::LargePattern => f.write_str("the path's regular expression is too large"),
             Error::NoMemory => f.write_str("not enough memory"),
             Error::IndefinitePath => f.write_str("wrong static path"),

@@ -29,7 +29,7 @@ mod value;
 mod view;
 
 pub use budget::{Budget, DEPTH_MAX, SIZE_MAX};
-pub use document::{Condition, Document, Target};
+pub use document::{Condition, Document, Growth, Merged, Target};
 pub use error::Error;
 pub use narrow::Width;
 pub use number::{Number, Operation};

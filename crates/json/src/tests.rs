@@ -78,7 +78,12 @@ fn changes_agree_with_a_model_and_never_reach_a_clone() {
                     Ok(Some(()))
                 };
                 document
-                    .change_each(&path(&place), parsed.size(), &mut Budget::unlimited(), change)
+                    .change_each(
+                        &path(&place),
+                        Growth { size: parsed.size(), applies: |_| true },
+                        &mut Budget::unlimited(),
+                        change,
+                    )
                     .unwrap();
             };
             match model.pointer_mut(&pointer).unwrap() {
@@ -181,16 +186,61 @@ fn paths_have_the_habits_of_redis() {
         ("$.n[?(false)]", "5 6.0 \"7\""),
         ("$.w[?(@=~'(?i)^é\\w+$')]", "\"Élan\""),
         ("$.w[?(@=~$.re || @[*]=='ant')]", "\"ant\" [\"ant\"]"),
-        ("$.w[?(@=~'(')]", ""),
     ] {
         assert_eq!(try_select(document, selector).as_deref(), Ok(found), "{selector}");
     }
     for selector in [
-        "", "$.", "$..", "$[", "$[]", "$.a b", "$.é", "$[01]", "$[::0]", "$[0,1:2]", "$['\\n']",
-        "$[?(!@)]", "$['a",
+        "",
+        "$.",
+        "$..",
+        "$[",
+        "$[]",
+        "$.a b",
+        "$.é",
+        "$[01]",
+        "$[::0]",
+        "$[0,1:2]",
+        "$['\\n']",
+        "$[?(!@)]",
+        "$['a",
+        "$. ",
+        "$. .a",
+        "$.a\n",
+        "$[?(@a b)]",
+        "$[-00]",
     ] {
         assert!(matches!(try_select("1", selector), Err(Error::Path { .. })), "{selector}");
     }
+}
+
+#[test]
+fn rare_forms_of_a_path_have_a_plain_text() {
+    let document = r#"{"a":[{"k":1},{"k":2}],"k":2,"$":{"a":7}}"#;
+    for (rare, plain, found) in [
+        ("$.k ", "$.k", "2"),
+        ("$. a [ 1 ]  .. k", "$.a[ 1 ]..k", "2"),
+        ("$.a. [-0] . *", "$.a.[0].*", "1"),
+        ("$.a[-0:1].k", "$.a[0:1].k", "1"),
+        ("$.a[?(@k == $ k)] .k", "$.a[?(@.k == $.k)].k", "2"),
+        ("$.a[?@* < 2 && @ ['k']].k", "$.a[?@.* < 2 && @['k']].k", "1"),
+        (" k", ".k", "2"),
+        ("$ .a", ".$.a", "7"),
+    ] {
+        assert_eq!(path(rare).plain_text(), Some(plain.as_bytes()));
+        assert_eq!(path(plain).plain_text(), None);
+        assert_eq!(path(plain).is_legacy(), path(rare).is_legacy());
+        for selector in [rare, plain] {
+            assert_eq!(try_select(document, selector).as_deref(), Ok(found), "{selector}");
+        }
+    }
+}
+
+#[test]
+fn an_invalid_pattern_is_an_error_except_in_a_log() {
+    let (document, selector) = (r#"["a"]"#, "$[?(@=~'(')]");
+    assert_eq!(try_select(document, selector), Err(Error::BadPattern));
+    let document = value(document);
+    assert!(path(selector).select(document.view(), &mut Budget::unlimited()).unwrap().is_empty());
 }
 
 #[test]
@@ -256,7 +306,7 @@ fn the_deepest_document_fits_a_small_stack() {
         assert!(Value::parse(nested(DEPTH_MAX + 1, "1").as_bytes(), None, budget).is_err());
         let mut document = Document::from(value(&nested(DEPTH_MAX, "1")));
         let long = nested(DEPTH_MAX, &format!("\"{}\"", "x".repeat(5000)));
-        assert!(document.merge(&path("$"), &value(&long), budget).unwrap());
+        assert!(document.merge(&path("$"), &value(&long), true, budget) == Ok(Merged::Separate));
         assert_eq!(text(document.view()), long);
         let innermost = format!("${}", ".a".repeat(DEPTH_MAX));
         assert_eq!(
@@ -293,7 +343,7 @@ fn a_change_that_fails_leaves_nothing() {
     assert_eq!(set("$[:9]", &mut Budget::new(&mut little)), Err(Error::NoMemory));
     let result = document.change_each(
         &path("$[*]"),
-        Size::default(),
+        Growth::NONE,
         &mut Budget::unlimited(),
         |array, steps, _| {
             if steps == [Step::Element(50)] {

@@ -400,6 +400,7 @@ pub struct Keyspace {
     pass_has_timed_fields: AtomicBool,
     pass_has_extended_streams: AtomicBool,
     type_gate: crate::TypeGate,
+    log_origin: crate::LogOrigin,
     module_writes: crate::ModuleWrites,
     /// What the stripes share of a snapshot.
     pass: Arc<Common>,
@@ -432,6 +433,7 @@ impl Keyspace {
             pass_has_timed_fields: flag(),
             pass_has_extended_streams: flag(),
             type_gate: crate::TypeGate::default(),
+            log_origin: crate::LogOrigin::default(),
             module_writes: crate::ModuleWrites::default(),
             pass: Arc::default(),
             right: Mutex::new(()),
@@ -446,6 +448,11 @@ impl Keyspace {
     #[inline]
     pub fn type_gate(&self) -> &crate::TypeGate {
         &self.type_gate
+    }
+
+    /// Who may have logged the commands that are applied.
+    pub fn log_origin(&self) -> &crate::LogOrigin {
+        &self.log_origin
     }
 
     /// Which JSON documents and Bloom filters have been written.

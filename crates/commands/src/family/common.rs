@@ -100,11 +100,11 @@ pub fn elem_text(elem: Elem<'_>) -> Cow<'_, [u8]> {
 
 /// Writes a number that is already formatted: a double in RESP3, a bulk string in RESP2.
 pub fn double_text(reply: &mut Reply, text: &[u8]) {
-    if !reply.is_resp3() {
-        return reply.bulk(text);
-    }
-    let buffer = reply.buffer_mut();
-    buffer.push(b',');
-    buffer.extend_from_slice(text);
-    buffer.extend_from_slice(b"\r\n");
+    let double = |reply: &mut Reply| {
+        let buffer = reply.buffer_mut();
+        buffer.push(b',');
+        buffer.extend_from_slice(text);
+        buffer.extend_from_slice(b"\r\n");
+    };
+    crate::protocol::either(reply, |reply| reply.bulk(text), double);
 }

@@ -1,7 +1,9 @@
 //! The commands of JSON documents. The crate `json` has the documents and the paths; here are the arguments, replies and events.
 //!
 //! A JSONPath answers with one result for each match, and null for a match of the wrong kind. A legacy path answers with one result:
-//! a read with that of its first match, and a write with that of its last. Writes are logged as they came.
+//! a read with that of its first match, and a write with that of its last.
+//!
+//! A write is logged as it came, unless a copy could refuse or misread it; see [`logged`], JSON.ARRPOP and JSON.MERGE.
 
 mod arrays;
 mod get;
@@ -11,10 +13,10 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use crate::{Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Env, Group};
-use json::{Budget, Document, Error, Path, Size, Step, Value, View};
+use crate::{Command, CommandError, CommandSpec, Ctx, DataFn, Effect, Env, Group};
+use json::{Budget, Document, Error, Growth, Path, Step, Value, View};
 use keyspace::{EventClass, Keys};
-use resp::{Args, NoMemory, Reply};
+use resp::{Args, NoMemory, OwnedArgs, Reply};
 use smallvec::SmallVec;
 use structures::ValueRef;
 
@@ -80,7 +82,35 @@ const BY_PATH: &str = "O(1) for a path of names and indexes, and otherwise O(n) 
 #[inline]
 fn limited<T>(env: &Env, reply: &mut Reply, work: impl FnOnce(&mut Budget<'_>) -> T) -> T {
     let mut memory = |bytes| reply.quota().take(bytes).is_ok();
-    work(&mut if env.from_master { Budget::unlimited() } else { Budget::new(&mut memory) })
+    work(&mut match env.from_master {
+        true => Budget::unlimited(),
+        false => Budget::new(&mut memory).storing_at_most(env.value_max as usize),
+    })
+}
+
+/// The effect of a write that has these paths, each with the index of its argument. The log has each path's
+/// [plain form](Path::plain_text), which every release reads.
+#[inline]
+fn logged<'p>(
+    ctx: &Ctx<'_, '_>,
+    args: &Args<'_>,
+    plain_paths: impl IntoIterator<Item = (usize, &'p [u8])>,
+) -> Effect {
+    let mut paths = plain_paths.into_iter().peekable();
+    if paths.peek().is_none() || ctx.keys.changes.dirty == 0 {
+        return Effect::Verbatim;
+    }
+    let mut command = OwnedArgs::default();
+    for (at, arg) in args.iter().enumerate() {
+        command.push(paths.next_if(|(place, _)| *place == at).map_or(arg, |(_, text)| text));
+    }
+    Effect::Replace(vec![command])
+}
+
+/// The same for a write whose path follows its key.
+#[inline]
+fn logged_with(ctx: &Ctx<'_, '_>, args: &Args<'_>, path: &Path<'_>) -> Effect {
+    logged(ctx, args, path.plain_text().map(|text| (2, text)))
 }
 
 /// The path at this argument. Without one, it is the legacy root.
@@ -168,7 +198,7 @@ struct Changed<T> {
 fn change_each<T>(
     ctx: &mut Ctx<'_, '_>,
     args: &Args<'_>,
-    (path, growth): (&Path<'_>, Size),
+    (path, growth): (&Path<'_>, Growth),
     change: impl FnMut(&mut Value, &[Step<'_>], &mut Budget<'_>) -> Result<Option<T>, Error>,
 ) -> Result<Changed<T>, CommandError> {
     let results = with_document(ctx, args.at(1), |document, budget| {
@@ -192,11 +222,20 @@ impl<T> Changed<T> {
         reply: &mut Reply,
         none: CommandError,
         write: impl Fn(&mut Reply, &T),
-    ) -> CommandResult {
+    ) -> Result<(), CommandError> {
         if self.is_legacy {
-            write(reply, self.results.iter().flatten().next_back().ok_or(none)?);
-            return Ok(Effect::Verbatim);
+            write(reply, self.last().ok_or(none)?);
+        } else {
+            self.write_all(reply, write);
         }
+        Ok(())
+    }
+
+    fn last(&self) -> Option<&T> {
+        self.results.iter().flatten().next_back()
+    }
+
+    fn write_all(&self, reply: &mut Reply, write: impl Fn(&mut Reply, &T)) {
         reply.array(self.results.len());
         for result in &self.results {
             match result {
@@ -204,7 +243,6 @@ impl<T> Changed<T> {
                 None => reply.null(),
             }
         }
-        Ok(Effect::Verbatim)
     }
 }
 

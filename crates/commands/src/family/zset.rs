@@ -57,13 +57,13 @@ pub const TABLE: &[&Command<DataFn>] = &[
 
 /// Head of an array of `len` members: flat with scores in RESP2, else an array of pairs.
 fn members_head(reply: &mut Reply, len: usize, with_scores: bool) {
-    reply.array(if with_scores && !reply.is_resp3() { len.saturating_mul(2) } else { len });
+    if with_scores { crate::protocol::pairs(reply, len) } else { reply.array(len) }
 }
 
 /// A member below [`members_head`].
 fn member_item(reply: &mut Reply, member: structures::Elem<'_>, score: f64, with_scores: bool) {
-    if with_scores && reply.is_resp3() {
-        reply.array(2);
+    if with_scores {
+        crate::protocol::pair(reply);
     }
     crate::family::common::bulk_elem(reply, member);
     if with_scores {

@@ -16,6 +16,7 @@ use std::borrow::Cow;
 pub struct Path<'a> {
     segments: Segments<'a>,
     is_legacy: bool,
+    plain_text: Option<Box<[u8]>>,
 }
 
 type Segments<'a> = SmallVec<[Segment<'a>; 3]>;
@@ -74,7 +75,13 @@ impl<'a> Path<'a> {
     /// Reads a path in either syntax.
     pub fn parse(text: &'a [u8]) -> Result<Path<'a>, Error> {
         let is_legacy = Path::is_legacy_text(text);
-        Ok(Path { segments: parse::path(text, is_legacy)?, is_legacy })
+        parse::path(text, is_legacy)
+    }
+
+    /// The same path without the rare forms that Redis allows and release 0.5.0 refuses: spaces around segments, a name or `*`
+    /// directly after `@` or `$`, and the index `-0`. `None` if it has none of them.
+    pub fn plain_text(&self) -> Option<&[u8]> {
+        self.plain_text.as_deref()
     }
 
     /// Whether this text, if it is a path, has the legacy syntax.

@@ -1,9 +1,10 @@
 //! The syntax of paths.
 
 use super::filter::{Comparison, Term, Test};
-use super::{Segment, Segments, Selector};
+use super::{Path, Segment, Segments, Selector};
 use crate::{Error, Number, Value};
 use std::borrow::Cow;
+use std::ops::Range;
 
 /// The longest path.
 const BYTES_MAX: usize = 64 << 10;
@@ -21,26 +22,34 @@ const COMPARISONS: [(&str, Comparison); 7] = [
 ];
 
 #[inline]
-pub(super) fn path(text: &[u8], is_legacy: bool) -> Result<Segments<'_>, Error> {
+pub(super) fn path(text: &[u8], is_legacy: bool) -> Result<Path<'_>, Error> {
     if text.len() > BYTES_MAX {
         return Err(Error::LargePath);
     }
     if !text.is_ascii() && std::str::from_utf8(text).is_err() {
         return Err(Error::Encoding);
     }
-    let mut parser = Parser { text, at: usize::from(!is_legacy || text == b"."), nesting: 0 };
-    let mut segments = Segments::new();
-    if is_legacy && !text.starts_with(b".") {
+    let at = usize::from(!is_legacy || text == b".");
+    let mut parser = Parser { text, at, nesting: 0, edits: Vec::new() };
+    let (mut segments, lacks_dot) = (Segments::new(), is_legacy && !text.starts_with(b"."));
+    if lacks_dot {
         segments.push(Segment { descends: false, selector: parser.after_dot()? });
     }
     parser.segments(&mut segments)?;
-    if parser.at < text.len() { Err(parser.error("'.', '[' or the end")) } else { Ok(segments) }
+    if parser.at < text.len() {
+        return Err(parser.error("'.', '[' or the end"));
+    }
+    let plain_text =
+        (!parser.edits.is_empty()).then(|| parser.plain_text(lacks_dot)).transpose()?;
+    Ok(Path { segments, is_legacy, plain_text })
 }
 
 struct Parser<'a> {
     text: &'a [u8],
     at: usize,
     nesting: usize,
+    /// The replacements that give [`Path::plain_text`], in order.
+    edits: Vec<(Range<usize>, &'static str)>,
 }
 
 fn is_in_name(byte: u8) -> bool {
@@ -92,6 +101,32 @@ impl<'a> Parser<'a> {
         self
     }
 
+    /// The next byte that is no space.
+    fn peek_past_spaces(&self) -> Option<u8> {
+        self.text[self.at..].iter().copied().find(|byte| *byte != b' ')
+    }
+
+    /// Skips any spaces. The plain text has `plain` in their place.
+    #[cold]
+    fn replace_spaces(&mut self, plain: &'static str) {
+        let start = self.at;
+        self.take_while(|byte| byte == b' ');
+        self.edits.push((start..self.at, plain));
+    }
+
+    /// The dot keeps a legacy path that begins with the name `$` from becoming a JSONPath.
+    #[cold]
+    fn plain_text(&self, lacks_dot: bool) -> Result<Box<[u8]>, Error> {
+        let (mut out, mut at) = (Vec::from_iter(lacks_dot.then_some(b'.')), 0);
+        for (range, plain) in &self.edits {
+            out.extend_from_slice(&self.text[at..range.start]);
+            out.extend_from_slice(plain.as_bytes());
+            at = range.end;
+        }
+        out.extend_from_slice(&self.text[at..]);
+        if out.len() > BYTES_MAX { Err(Error::LargePath) } else { Ok(out.into()) }
+    }
+
     fn expect(&mut self, token: &str, expected: &'static str) -> Result<(), Error> {
         if self.skip_blanks().eat(token) { Ok(()) } else { Err(self.error(expected)) }
     }
@@ -99,6 +134,11 @@ impl<'a> Parser<'a> {
     #[inline]
     fn segments(&mut self, out: &mut Segments<'a>) -> Result<(), Error> {
         loop {
+            if self.peek() == Some(b' ')
+                && matches!(self.peek_past_spaces(), None | Some(b'.' | b'['))
+            {
+                self.replace_spaces("");
+            }
             let descends = self.eat("..");
             if !(descends || self.eat(".") || self.peek() == Some(b'[')) {
                 return Ok(());
@@ -109,6 +149,9 @@ impl<'a> Parser<'a> {
 
     #[inline]
     fn after_dot(&mut self) -> Result<Selector<'a>, Error> {
+        if self.peek() == Some(b' ') {
+            self.replace_spaces("");
+        }
         if self.eat("[") {
             let selector = self.skip_blanks().in_brackets()?;
             return self.expect("]", "']'").map(|()| selector);
@@ -170,6 +213,10 @@ impl<'a> Parser<'a> {
     fn integer(&mut self) -> Result<Option<i64>, Error> {
         match self.take_while(|byte| byte.is_ascii_digit() || byte == b'-') {
             [] => Ok(None),
+            b"-0" => {
+                self.edits.push((self.at - 2..self.at, "0"));
+                Ok(Some(0))
+            }
             digits => stdx::parse_i64(digits)
                 .map(Some)
                 .ok_or(self.error("an integer of 64 bits without leading zeros")),
@@ -244,6 +291,10 @@ impl<'a> Parser<'a> {
             Some(start @ (b'@' | b'$')) => {
                 self.at += 1;
                 let mut segments = Segments::new();
+                if self.peek_past_spaces().is_some_and(|byte| byte == b'*' || is_in_name(byte)) {
+                    self.replace_spaces(".");
+                    segments.push(Segment { descends: false, selector: self.after_dot()? });
+                }
                 self.segments(&mut segments)?;
                 return Ok(Term::Query {
                     is_absolute: start == b'$',

@@ -17,7 +17,7 @@ struct Compiled {
     places: usize,
 }
 
-/// The patterns of one search. An invalid one matches nothing, as in Redis.
+/// The patterns of one search. An invalid one is an error for a client. In a log it matches nothing, as it did where it was logged.
 #[derive(Default)]
 pub(super) struct Patterns(Vec<(Vec<u8>, Option<Compiled>)>);
 
@@ -58,6 +58,7 @@ fn compile(pattern: &[u8], budget: &mut Budget<'_>) -> Result<Option<Compiled>, 
         {
             return Err(Error::LargePattern);
         }
+        Err(_) if budget.is_client() => return Err(Error::BadPattern),
         Err(_) => return Ok(None),
     };
     let config = Config::new().nfa_size_limit(Some(MEMORY_MAX)).hybrid_cache_capacity(MEMORY_MAX);

@@ -38,6 +38,10 @@ pub struct LoadReport {
     pub scripts: Option<Vec<u8>>,
     /// The group's settings. They too count only in a full sync, so a restored file brings no users back.
     pub settings: Option<Vec<u8>>,
+    /// Redis has written the RDB, or the commands that follow it. See [`keyspace::LogOrigin`].
+    pub is_log_of_redis: bool,
+    /// The same, by the word of a Redoubt server.
+    pub follows_redis: bool,
     /// Libraries of functions, if the data were loaded beside the node's own.
     pub functions: Vec<Vec<u8>>,
 }
@@ -112,6 +116,7 @@ pub fn load_front<R: Read>(
     })
     .map_err(|text| for_log(node, text))?;
     reader.refuse_module_data(node.settings().config.drop_module_data)?;
+    node.keyspace().log_origin().set(report.is_log_of_redis);
     say_loaded(&report);
     if let Some(what) = reader.module_data() {
         crate::log::warning(&format!("The RDB has {what}. Only the keys are loaded."));
@@ -302,7 +307,9 @@ fn make_space(node: &Node, db: usize, options: KeyOptions, key: &[u8]) {
 }
 
 fn note_aux(report: &mut LoadReport, name: &[u8], value: &[u8]) {
+    report.is_log_of_redis |= keyspace::LogOrigin::is_shown_by(name, value);
     match name {
+        keyspace::LogOrigin::AUX => report.follows_redis = true,
         b"repl-id" => report.repl_id = Some(String::from_utf8_lossy(value).into_owned()),
         b"repl-offset" => report.repl_offset = stdx::parse_u64(value),
         crate::data::aof::tail::AUX => report.stream_end = Some(value.to_vec()),

@@ -561,6 +561,9 @@ fn write_aux<W: Write>(
     stream.aux_int(b"redis-bits", 64)?;
     stream.aux_int(b"ctime", now.unix().secs())?;
     stream.aux_int(b"used-mem", node.host().used_memory() as i64)?;
+    if node.keyspace().log_origin().is_redis() {
+        stream.aux_int(keyspace::LogOrigin::AUX, 1)?;
+    }
     if let Some(link) = aof_base {
         stream.aux(link::AUX, link.line().trim_end().as_bytes())?;
     }

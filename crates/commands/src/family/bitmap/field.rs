@@ -211,7 +211,7 @@ fn bitfield(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, read_only: bool) -> CommandR
     if read_only {
         return Err(ONLY_GET);
     }
-    let mut reply = Reply::new(ctx.reply.protocol());
+    let mut reply = crate::protocol::empty_like(ctx.reply);
     let (changes, grown) = with_room(ctx, key, last_bit, |entry, grown| {
         let mut changes = 0;
         for operation in &operations {

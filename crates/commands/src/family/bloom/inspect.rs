@@ -2,9 +2,9 @@
 
 use super::{NOT_FOUND, filter_of, may_allocate, note_change, spec};
 use crate::family::common::*;
-use crate::{Command, CommandError, CommandResult, Ctx, DataFn, Effect, at};
+use crate::{Command, CommandError, CommandResult, Ctx, DataFn, Effect, at, protocol};
 use keyspace::{Keys, SetTtl, WrongType};
-use resp::Args;
+use resp::{Args, Reply};
 use structures::Value;
 use structures::bloom::{Bloom, Layer};
 
@@ -56,21 +56,23 @@ fn info(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     if wanted.is_empty() {
         return Err(CommandError::new("Invalid information value"));
     }
-    let has_titles = args.len() == 2 || ctx.reply.is_resp3();
-    if has_titles {
-        ctx.reply.map(wanted.len())
-    } else {
-        ctx.reply.array(1)
-    }
-    for (_, title, value) in wanted {
+    let write = |reply: &mut Reply, has_titles: bool| {
         if has_titles {
-            ctx.reply.simple(title);
+            reply.map(wanted.len())
+        } else {
+            reply.array(1)
         }
-        match value {
-            Some(value) => ctx.reply.integer(value as i64),
-            None => ctx.reply.null(),
+        for (_, title, value) in &wanted {
+            if has_titles {
+                reply.simple(title);
+            }
+            match value {
+                Some(value) => reply.integer(*value as i64),
+                None => reply.null(),
+            }
         }
-    }
+    };
+    protocol::either(ctx.reply, |reply| write(reply, args.len() == 2), |reply| write(reply, true));
     Ok(Effect::None)
 }
 

@@ -76,13 +76,12 @@ fn hrandfield(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn head(reply: &mut Reply, count: usize, with_values: bool) {
-    let doubled = with_values && !reply.is_resp3();
-    reply.array(if doubled { count.saturating_mul(2) } else { count });
+    if with_values { crate::protocol::pairs(reply, count) } else { reply.array(count) }
 }
 
 fn item(reply: &mut Reply, (field, value): (Elem<'_>, Elem<'_>), with_values: bool) {
-    if with_values && reply.is_resp3() {
-        reply.array(2);
+    if with_values {
+        crate::protocol::pair(reply);
     }
     bulk_elem(reply, field);
     if with_values {

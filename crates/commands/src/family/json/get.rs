@@ -23,12 +23,16 @@ pub(super) enum Format {
 }
 
 impl Format {
-    pub(super) fn parse(reply: &Reply, args: &Args<'_>, at: usize) -> Result<Format, CommandError> {
+    pub(super) fn parse(
+        ctx: &Ctx<'_, '_>,
+        args: &Args<'_>,
+        at: usize,
+    ) -> Result<Format, CommandError> {
         let all =
             [("string", Format::Text), ("expand1", Format::Scalars), ("expand", Format::Expanded)];
-        if !reply.is_resp3() {
-            return Err(CommandError::new("ERR FORMAT argument is not supported on RESP2"));
-        }
+        crate::protocol::refuse_resp2(ctx.env, ctx.reply, || {
+            CommandError::new("ERR FORMAT argument is not supported on RESP2")
+        })?;
         let found = all.into_iter().find(|(name, _)| at < args.len() && args.is(at, name));
         found.map(|it| it.1).ok_or(CommandError::new("ERR wrong reply format"))
     }
@@ -126,7 +130,7 @@ fn get(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             () if args.is(at, "indent") => style.indent = value()?,
             () if args.is(at, "newline") => style.newline = value()?,
             () if args.is(at, "space") => style.space = value()?,
-            () if args.is(at, "format") => format = Format::parse(ctx.reply, args, at + 1)?,
+            () if args.is(at, "format") => format = Format::parse(ctx, args, at + 1)?,
             () => {
                 paths.extend(Some(args.at(at)).filter(|_| !args.is(at, "noescape")));
                 at += 1;
@@ -139,6 +143,7 @@ fn get(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         paths.push(b".");
     }
     let Some(document) = document(ctx.keys, args.at(1))? else {
+        paths.iter().try_for_each(|text| Path::parse(text).map(drop))?;
         ctx.reply.null();
         return Ok(Effect::None);
     };
@@ -194,7 +199,7 @@ fn select_each<'d>(
     })
 }
 
-/// An object with a member for each path. As in Redis, it leaves out a malformed path, unless all paths are legacy ones.
+/// An object with a member for each path.
 fn get_several(
     env: &Env,
     reply: &mut Reply,
@@ -207,14 +212,8 @@ fn get_several(
         (std::collections::BTreeSet::new(), Vec::new(), Vec::new());
     for &text in texts.iter().filter(|text| seen.insert(**text)) {
         reply.quota().take(size_of::<Path<'_>>() + 64 * text.len())?;
-        match Path::parse(text) {
-            Ok(path) => {
-                names.push(text);
-                paths.push(path);
-            }
-            Err(Error::Path { .. }) if !is_legacy => {}
-            Err(error) => return Err(error.into()),
-        }
+        paths.push(Path::parse(text)?);
+        names.push(text);
     }
     let mut all = select_each(env, reply, document, &paths)?;
     if is_legacy {
@@ -261,17 +260,14 @@ pub const MGET: Command<DataFn> = Command::new(
     mget,
 );
 
-/// As in Redis, a key of another type and a malformed path give null.
+/// As in Redis, a key of another type gives null.
 fn mget(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let keys = (1..args.len() - 1).map(|at| args.at(at));
-    let path = match path_at(args, args.len() - 1) {
-        Err(error @ json::Error::LargePath) => return Err(error.into()),
-        parsed => parsed.ok(),
-    };
+    let path = path_at(args, args.len() - 1)?;
     keys.clone().for_each(|key| _ = ctx.keys.read(key));
     let all: Vec<Option<Matches<'_>>> = limited(ctx.env, ctx.reply, |budget| {
-        let select = |key| match (ctx.keys.view(key).map(|entry| entry.value()), &path) {
-            (Some(ValueRef::Json(document)), Some(path)) => {
+        let select = |key| match ctx.keys.view(key).map(|entry| entry.value()) {
+            Some(ValueRef::Json(document)) => {
                 budget.allow_for(document.view());
                 path.select(document.view(), budget).map(Some)
             }
@@ -279,7 +275,7 @@ fn mget(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         };
         keys.map(select).collect::<Result<_, _>>()
     })?;
-    let is_legacy = path.is_some_and(|path| path.is_legacy());
+    let is_legacy = path.is_legacy();
     ctx.reply.array(all.len());
     for matches in all {
         match matches.filter(|matches| !(is_legacy && matches.is_empty())) {

@@ -59,9 +59,7 @@ pub const TYPE: Command<DataFn> = Command::new(
         .keys(&[at(1, RO_ACCESS)])
         .doc(BY_PATH, "Names the kind of each value at a path."),
     |ctx, args| {
-        if ctx.reply.is_resp3() {
-            ctx.reply.array(1);
-        }
+        crate::protocol::either(ctx.reply, |_| (), |reply| reply.array(1));
         let otherwise = Otherwise { no_key: None, no_match: None, wrong_kind: NO_PATH };
         tell(ctx, args, otherwise, |reply, value| {
             reply.text(value.kind().name());

@@ -1,11 +1,11 @@
 //! Changing booleans, numbers and strings.
 
 use super::get::write_scalar;
-use super::{BY_PATH, NO_STRING, change_each, count, operand, path_at, spec};
+use super::{BY_PATH, NO_STRING, change_each, count, logged_with, operand, path_at, spec};
 use crate::family::common::*;
-use crate::{Command, CommandError, CommandResult, Ctx, DataFn, Effect, at};
-use json::{Kind, Operation, Path, Size, Step};
-use resp::Args;
+use crate::{Command, CommandError, CommandResult, Ctx, DataFn, at, protocol};
+use json::{Growth, Kind, Number, Operation, Path, Size, Step};
+use resp::{Args, Reply};
 
 /// JSON.TOGGLE key path
 pub const TOGGLE: Command<DataFn> = Command::new(
@@ -15,18 +15,18 @@ pub const TOGGLE: Command<DataFn> = Command::new(
         .doc(BY_PATH, "Inverts each boolean at a path."),
     |ctx, args| {
         let path = path_at(args, 2)?;
-        let changed = change_each(ctx, args, (&path, Size::default()), |value, _, _| {
+        let changed = change_each(ctx, args, (&path, Growth::NONE), |value, _, _| {
             let Kind::Bool(flag) = value.view().kind() else { return Ok(None) };
             *value = (!flag).into();
             Ok(Some(!flag))
         })?;
         let none = CommandError::new("ERR Path does not exist or not a bool");
-        changed.announce(ctx, args, "json.toggle").answer(ctx.reply, none, |reply, flag| match path
-            .is_legacy()
-        {
+        let write = |reply: &mut Reply, flag: &bool| match path.is_legacy() {
             true => reply.text(if *flag { "true" } else { "false" }),
             false => reply.integer((*flag).into()),
-        })
+        };
+        changed.announce(ctx, args, "json.toggle").answer(ctx.reply, none, write)?;
+        Ok(logged_with(ctx, args, &path))
     },
 );
 
@@ -62,22 +62,33 @@ fn calculate(
     let Kind::Number(operand) = operand(ctx, args.at(3))?.view().kind() else {
         return Err(CommandError::new("bad input number"));
     };
-    let changed =
-        change_each(ctx, args, (&path, Size { data: 8, memory: 0 }), |value, location, _| {
-            let Kind::Number(old) = value.view().kind() else { return Ok(None) };
-            let new = old.apply(operation, operand, matches!(location, [.., Step::Element(_)]))?;
-            *value = new.into();
-            Ok(Some(new))
-        })?;
-    let (mut changed, mut text) = (changed.announce(ctx, args, event), Vec::new());
-    let none = CommandError::new("ERR Path does not exist or does not contains a number");
-    if ctx.reply.is_resp3() {
-        changed.is_legacy = false;
-        return changed
-            .answer(ctx.reply, none, |reply, number| write_scalar(reply, Kind::Number(*number)));
+    let size = Size { data: 8, memory: 0 };
+    let growth = Growth { size, applies: |kind| matches!(kind, Kind::Number(_)) };
+    let changed = change_each(ctx, args, (&path, growth), |value, location, _| {
+        let Kind::Number(old) = value.view().kind() else { return Ok(None) };
+        let new = old.apply(operation, operand, matches!(location, [.., Step::Element(_)]))?;
+        *value = new.into();
+        Ok(Some(new))
+    })?;
+    let changed = changed.announce(ctx, args, event);
+    if changed.is_legacy && changed.last().is_none() {
+        // Nothing has changed, so nothing is logged.
+        let none = CommandError::new("ERR Path does not exist or does not contains a number");
+        protocol::refuse_resp2(ctx.env, ctx.reply, || none)?;
     }
-    if changed.is_legacy {
-        changed.results.iter().flatten().next_back().ok_or(none)?.print(&mut text);
+    let number = |reply: &mut Reply, number: &Number| write_scalar(reply, Kind::Number(*number));
+    protocol::either(
+        ctx.reply,
+        |reply| reply.bulk(&numbers_as_text(&changed)),
+        |reply| changed.write_all(reply, number),
+    );
+    Ok(logged_with(ctx, args, &path))
+}
+
+fn numbers_as_text(changed: &super::Changed<Number>) -> Vec<u8> {
+    let mut text = Vec::new();
+    if let Some(last) = changed.last().filter(|_| changed.is_legacy) {
+        last.print(&mut text);
     } else {
         text.push(b'[');
         for (at, result) in changed.results.iter().enumerate() {
@@ -89,8 +100,7 @@ fn calculate(
         }
         text.push(b']');
     }
-    ctx.reply.bulk(&text);
-    Ok(Effect::Verbatim)
+    text
 }
 
 /// JSON.STRAPPEND key [path] value
@@ -104,7 +114,8 @@ pub const STRAPPEND: Command<DataFn> = Command::new(
             if args.len() == 3 { (&b"."[..], args.at(2)) } else { (args.at(2), args.at(3)) };
         let (path, value) = (Path::parse(path)?, operand(ctx, more)?);
         let Kind::Text(more) = value.view().kind() else { return Err(NO_STRING) };
-        let growth = Size { data: more.len() + 2, memory: more.len() };
+        let size = Size { data: more.len() + 2, memory: more.len() };
+        let growth = Growth { size, applies: |kind| matches!(kind, Kind::Text(_)) };
         let changed = change_each(ctx, args, (&path, growth), |value, _, budget| {
             let Kind::Text(old) = value.view().kind() else { return Ok(None) };
             let len = old.len() + more.len();
@@ -114,6 +125,7 @@ pub const STRAPPEND: Command<DataFn> = Command::new(
             Ok(Some(len))
         })?;
         let none = CommandError::new("ERR Path does not exist or not a string");
-        changed.announce(ctx, args, "json.strappend").answer(ctx.reply, none, count)
+        changed.announce(ctx, args, "json.strappend").answer(ctx.reply, none, count)?;
+        Ok(logged_with(ctx, args, &path))
     },
 );

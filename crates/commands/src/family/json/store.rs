@@ -1,14 +1,19 @@
 //! Storing and deleting values.
 
-use super::{BY_PATH, WRONG_TYPE, document_mut, limited, path_at, spec, with_document};
+use super::{
+    BY_PATH, WRONG_TYPE, document_mut, limited, logged, logged_with, path_at, spec, with_document,
+};
 use crate::family::common::*;
 use crate::{Command, CommandError, CommandResult, Ctx, DataFn, Effect, at, span};
-use json::{Condition, Document, Error, Kind, Path, Target, Value, Width};
+use json::{Condition, Document, Error, Kind, Merged, Path, Target, Value, Width};
 use keyspace::{EventClass, SetTtl};
 use resp::Args;
 use std::collections::BTreeMap;
 
 const NOT_AT_ROOT: CommandError = CommandError::new("ERR new objects must be created at the root");
+const NOT_STORED: CommandError = CommandError::new(
+    "ERR Path does not exist, or an earlier value of the command has changed it; nothing was set",
+);
 
 /// JSON.SET key path value [NX | XX] [FPHA FP16 | BF16 | FP32 | FP64]
 pub const SET: Command<DataFn> = Command::new(
@@ -71,12 +76,22 @@ fn write(
 ) -> CommandResult {
     let (key, path) = (args.at(1), path_at(args, 2)?);
     let value = limited(ctx.env, ctx.reply, |budget| Value::parse(args.at(3), width, budget))?;
+    // Release 0.5.0 merged only into the outermost of nested matches, and logged such commands as they came.
+    let merges_inner = !ctx.env.from_master || ctx.keys.space().log_origin().is_redis();
+    let mut whole = None;
     let has_written = match document_mut(ctx.keys, key)? {
         Some(document) => limited(ctx.env, ctx.reply, |budget| {
             budget.allow_for(document.view());
             match condition {
                 Some(condition) => document.set(&path, &value, condition, budget),
-                None => document.merge(&path, &value, budget),
+                None => Ok(match document.merge(&path, &value, merges_inner, budget)? {
+                    Merged::Nothing => false,
+                    Merged::Separate => true,
+                    Merged::Nested { text } => {
+                        whole = Some(text);
+                        true
+                    }
+                }),
             }
         })?,
         None if condition == Some(Condition::IfPresent) => false,
@@ -97,7 +112,11 @@ fn write(
     } else {
         ctx.reply.null();
     }
-    Ok(Effect::Verbatim)
+    Ok(match whole {
+        // The command would mean different things to different servers.
+        Some(text) => Effect::replace(&[b"JSON.SET", key, b"$", &text]),
+        None => logged_with(ctx, args, &path),
+    })
 }
 
 /// JSON.MSET key path value [key path value …]
@@ -110,29 +129,37 @@ pub const MSET: Command<DataFn> = Command::new(
 );
 
 /// Every path is resolved in the documents as they were before the command. The changes go to clones, which are stored at the end.
+///
+/// Redis skips a value that has no place, and logs the command. So only a client gets an error for that.
 fn mset(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     if args.len() % 3 != 1 {
         return Err(CommandError::arity("json.mset"));
     }
     let (keys, mut changed) = (&mut *ctx.keys, BTreeMap::<&[u8], Document>::new());
-    let mut is_creating = false;
+    let (mut is_creating, mut plain_paths) = (false, Vec::new());
     limited(ctx.env, ctx.reply, |budget| {
         for at in (1..args.len()).step_by(3) {
             let (key, path) = (args.at(at), Path::parse(args.at(at + 1))?);
             let value = Value::parse(args.at(at + 2), None, budget)?;
+            plain_paths.extend(path.plain_text().map(|text| (at + 1, text.to_vec())));
             keys.note_module_write(key);
             match keys.before_write(key).map(|entry| entry.value()) {
                 Some(structures::ValueRef::Json(before)) => {
                     budget.allow_for(before.view());
                     let target = Target::find(before.view(), &path, Condition::Always, budget)?;
                     let mut document = changed.get(key).unwrap_or(before).clone();
+                    let memory = document.root().size().memory;
                     if document.set_at(&target, &value, budget)? {
+                        budget.store(document.root().size().memory.saturating_sub(memory))?;
                         changed.insert(key, document);
+                    } else if !ctx.env.from_master {
+                        return Err(NOT_STORED);
                     }
                 }
                 Some(_) => return Err(WRONG_TYPE),
                 None if path.is_root() => {
                     is_creating = true;
+                    budget.store(value.size().memory)?;
                     changed.insert(key, value.into());
                 }
                 None => return Err(NOT_AT_ROOT),
@@ -152,7 +179,7 @@ fn mset(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         ctx.keys.modified(EventClass::MODULE, "json.mset", key);
     }
     ctx.reply.ok();
-    Ok(Effect::Verbatim)
+    Ok(logged(ctx, args, plain_paths.iter().map(|(at, text)| (*at, &text[..]))))
 }
 
 /// JSON.DEL key [path]
@@ -194,7 +221,7 @@ fn del(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         ctx.keys.modified(EventClass::MODULE, "json.del", key);
     }
     ctx.reply.count(count);
-    Ok(Effect::Verbatim)
+    Ok(logged_with(ctx, args, &path))
 }
 
 /// JSON.CLEAR key [path]
@@ -213,6 +240,6 @@ pub const CLEAR: Command<DataFn> = Command::new(
             ctx.keys.modified(EventClass::MODULE, "json.clear", key);
         }
         ctx.reply.count(count);
-        Ok(Effect::Verbatim)
+        Ok(logged_with(ctx, args, &path))
     },
 );

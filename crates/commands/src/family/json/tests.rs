@@ -108,3 +108,91 @@ fn a_short_request_cannot_make_a_huge_reply() {
         kit.run(&["JSON.GET", "d", "INDENT", &indent]).reply.starts_with("-ERR the reply would")
     );
 }
+
+fn as_replica(mut kit: Kit) -> Kit {
+    kit.env.from_master = true;
+    kit
+}
+
+#[test]
+fn the_format_of_a_pop_stays_out_of_the_log_and_is_accepted_in_one() {
+    let create = (r#"JSON.SET d $ '{"a":[1,2,3],"format":[4]}'"#, "+OK");
+    let (mut master, mut replica) = (Kit::resp3(), as_replica(Kit::default()));
+    master.check(&[create, ("JSON.SET root $ [1]", "+OK")]);
+    master.check_effects(&[
+        ("JSON.ARRPOP d FORMAT EXPAND $.a", "JSON.ARRPOP d $.a -1"),
+        ("JSON.ARRPOP d FORMAT EXPAND1 'a ' 0", "JSON.ARRPOP d .a 0"),
+        ("JSON.ARRPOP d FORMAT STRING format 0", "JSON.ARRPOP d .format 0"),
+        ("JSON.ARRPOP d FORMAT STRING format", ""),
+        ("JSON.ARRPOP root FORMAT EXPAND", "JSON.ARRPOP root . -1"),
+    ]);
+    replica.check(&[create]);
+    replica.line("JSON.ARRPOP d FORMAT EXPAND $.a");
+    replica.check(&[("JSON.GET d a", "$5 [1,2]")]);
+    replica.env.from_master = false;
+    replica.check(&[(
+        "JSON.ARRPOP d FORMAT EXPAND $.a",
+        "-ERR FORMAT argument is not supported on RESP2",
+    )]);
+}
+
+#[test]
+fn the_log_has_the_plain_text_of_each_path() {
+    with_order(Kit::default()).check_effects(&[
+        ("JSON.SET o '$.n ' 1 XX", "JSON.SET o $.n 1 XX"),
+        ("JSON.MERGE o '$. n' 2", "JSON.MERGE o $.n 2"),
+        ("JSON.MSET o 'n ' 3 p $ 1 o ' m' 4", "JSON.MSET o .n 3 p $ 1 o .m 4"),
+        ("JSON.NUMINCRBY o $.items[?@n>1].n 1", "JSON.NUMINCRBY o $.items[?@.n>1].n 1"),
+        ("JSON.TOGGLE o 'paid '", "JSON.TOGGLE o .paid"),
+        ("JSON.STRAPPEND o 'note ' '\"x\"'", "JSON.STRAPPEND o .note \"x\""),
+        ("JSON.ARRAPPEND o 'items ' 1", "JSON.ARRAPPEND o .items 1"),
+        ("JSON.ARRPOP o 'items '", "JSON.ARRPOP o .items"),
+        ("JSON.ARRTRIM o 'items ' 0 0", "JSON.ARRTRIM o .items 0 0"),
+        ("JSON.CLEAR o items[-0]", "JSON.CLEAR o .items[0]"),
+        ("JSON.DEL o 'n '", "JSON.DEL o .n"),
+        ("JSON.DEL o 'n '", ""),
+    ]);
+}
+
+#[test]
+fn a_merge_reaches_nested_matches_and_a_log_keeps_its_meaning() {
+    let (create, merge) = (r#"JSON.SET d $ '{"r":{"r":{}}}'"#, r#"JSON.MERGE d $..r '{"h":1}'"#);
+    let (all, outer) = (r#"{"r":{"r":{"h":1},"h":1}}"#, r#"{"r":{"r":{},"h":1}}"#);
+    let of_redis = as_replica(Kit::default());
+    of_redis.space.log_origin().set(true);
+    for (mut kit, result) in
+        [(Kit::default(), all), (of_redis, all), (as_replica(Kit::default()), outer)]
+    {
+        kit.line(create);
+        kit.check_effects(&[(merge, &format!("JSON.SET d $ {result}"))]);
+        kit.check(&[("JSON.GET d", &format!("${} {result}", result.len()))]);
+    }
+    let mut kit = Kit::default();
+    kit.line(create);
+    kit.check_effects(&[
+        (r#"JSON.MERGE d $..r '{"r":null}'"#, r#"JSON.SET d $ {"r":{}}"#),
+        (merge, r#"JSON.MERGE d $..r {"h":1}"#),
+    ]);
+}
+
+#[test]
+fn a_mistake_is_an_error_for_a_client_and_still_applies_from_a_log() {
+    let mut kit = with_order(Kit::default());
+    let writes = [
+        "JSON.MSET o $.no.parent 1 new $ 1",
+        "JSON.MSET o $.added 1 o $.added 2",
+        "JSON.MSET o $.items 1 o $.items[0] 2",
+        "JSON.DEL o $[?(@=~'(')]",
+    ];
+    let reads =
+        ["JSON.MGET o $[", "JSON.GET o $.n $[", "JSON.GET none $[", "JSON.GET o $[?@=~'(']"];
+    for line in writes.into_iter().chain(reads) {
+        let outcome = kit.run(&Vec::from_iter(line.split(' ')));
+        assert!(outcome.reply.starts_with('-') && outcome.changes.dirty == 0, "{line}");
+    }
+    let mut replica = as_replica(kit);
+    for line in writes {
+        assert!(!replica.run(&Vec::from_iter(line.split(' '))).reply.starts_with('-'), "{line}");
+    }
+    replica.check(&[("JSON.MGET o new $.added", "*2 $3 [1] $2 []")]);
+}

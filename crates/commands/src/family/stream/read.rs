@@ -198,11 +198,11 @@ fn read(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, of_group: bool) -> CommandResult
     }
     if served > 0 {
         // A map in RESP3, an array of pairs in RESP2.
-        if ctx.reply.is_resp3() {
-            ctx.reply.map_at(mark, served);
-        } else {
-            ctx.reply.array_at(mark, served);
-        }
+        crate::protocol::either(
+            ctx.reply,
+            |reply| reply.array_at(mark, served),
+            |reply| reply.map_at(mark, served),
+        );
         return Ok(Effect::of(effects));
     }
     match request.block {
@@ -301,9 +301,7 @@ fn read_plain(
 }
 
 fn put_stream_head(reply: &mut Reply, key: &[u8]) {
-    if !reply.is_resp3() {
-        reply.array(2);
-    }
+    crate::protocol::either(reply, |reply| reply.array(2), |_| ());
     reply.bulk(key);
 }
 

@@ -75,9 +75,13 @@ fn pop(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, end: End) -> CommandResult {
     let key = args.at(1);
     let there = zset_len(ctx, key)?.min(count.unwrap_or(1) as usize);
     // With a count, and only then, RESP3 has pairs.
-    let nested = count.is_some() && ctx.reply.is_resp3();
-    ctx.reply.array(if nested { there } else { there * 2 });
-    take(ctx, key, end, there, nested)?;
+    if count.is_some() {
+        crate::protocol::pairs(ctx.reply, there);
+        take(ctx, key, end, there, crate::protocol::pair)?;
+    } else {
+        ctx.reply.array(there * 2);
+        take(ctx, key, end, there, |_| ())?;
+    }
     Ok(Effect::Verbatim)
 }
 
@@ -90,14 +94,13 @@ fn zset_len(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<usize, CommandError> {
     }
 }
 
-/// Removes `count` members, which are there, and writes them with their scores, each in an array
-/// of its own if `nested`.
+/// Removes `count` members, which are there, and writes each with its score after `head`.
 fn take(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],
     end: End,
     count: usize,
-    nested: bool,
+    head: fn(&mut resp::Reply),
 ) -> Result<(), CommandError> {
     let Some(zset) = ctx.keys.zset_mut(key)?.filter(|_| count > 0) else { return Ok(()) };
     let reply = &mut *ctx.reply;
@@ -106,9 +109,7 @@ fn take(
         members.map(|(member, _)| size::in_reply(member) + size::SCORE).sum()
     })?;
     let mut write = |member: Elem<'_>, score: f64| {
-        if nested {
-            reply.array(2);
-        }
+        head(reply);
         bulk_elem(reply, member);
         reply.double(score);
     };
@@ -161,7 +162,7 @@ fn pop_first(
             ctx.reply.array(2);
             ctx.reply.bulk(key);
             ctx.reply.array(count);
-            take(ctx, key, pop.end, count, true)?;
+            take(ctx, key, pop.end, count, |reply| reply.array(2))?;
             return Ok(Some(pop_effect(pop.end.pop_name(), key, count)));
         }
     }
@@ -194,7 +195,7 @@ fn blocking_pop(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, end: End) -> CommandResu
         if zset_len(ctx, key)? > 0 {
             ctx.reply.array(3);
             ctx.reply.bulk(key);
-            take(ctx, key, end, 1, false)?;
+            take(ctx, key, end, 1, |_| ())?;
             return Ok(Effect::replace(&[end.pop_name(), key]));
         }
     }

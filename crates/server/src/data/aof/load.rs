@@ -80,7 +80,7 @@ fn load_parts(
     let backlog = node.log().stats().size as usize;
     let (mut done, mut tail) = (0, Tail::new(backlog));
     tail.has_backup = node.log().expects_backup();
-    let has_skipped = Cell::new(false);
+    let (has_skipped, follows_redis) = (Cell::new(false), Cell::new(false));
     for (index, info) in manifest.files().enumerate() {
         let started = Instant::now();
         let part = Part {
@@ -91,6 +91,7 @@ fn load_parts(
             done,
             had_zeros: Cell::new(false),
             has_skipped: &has_skipped,
+            follows_redis: &follows_redis,
         };
         let end = part.load(worker, &mut tail)?;
         let kind = if index == 0 && manifest.base.is_some() { "base" } else { "incr" };
@@ -112,6 +113,7 @@ fn load_parts(
         NOTICE,
         &format!("DB loaded from append only file: {:.3} seconds", begun.elapsed().as_secs_f64()),
     );
+    node.keyspace().log_origin().set(follows_redis.get());
     // Data that lacks a write matches no replication offset.
     Ok(tail.into_place().filter(|_| !has_skipped.get()))
 }
@@ -128,6 +130,8 @@ struct Part<'a> {
     had_zeros: Cell<bool>,
     /// An unsupported command of any part was skipped.
     has_skipped: &'a Cell<bool>,
+    /// The base says that even the commands with Redoubt's checksums may be Redis's.
+    follows_redis: &'a Cell<bool>,
 }
 
 impl Part<'_> {
@@ -171,6 +175,7 @@ impl Part<'_> {
                 self.name()
             )
         })?;
+        self.follows_redis.set(report.follows_redis);
         let offset = reader.offset();
         let (file, ahead) = reader.into_parts();
         match &report.stream_end {
@@ -266,6 +271,7 @@ impl Part<'_> {
             match reader.next_event() {
                 Ok(AofEvent::Command(args)) => {
                     let start = multi.map_or(before, |(at, _)| at);
+                    node.keyspace().log_origin().set(self.follows_redis.get() || !has_seals);
                     match self.apply(&mut applier, worker, &args, start, has_seals) {
                         Ok(failure) => unverified.extend(failure),
                         Err(why) => {
