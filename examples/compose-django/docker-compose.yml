@@ -44,7 +44,7 @@ services:
   redis-sentinel-1:
     <<: *sentinel
     ports:
-      - "26379:26379"
+      - "127.0.0.1:26379:26379"
     environment:
       <<: *sentinel-environment
       REDOUBT_ANNOUNCE_VIEW: outside address 127.0.0.1:26379 client-net gateway
@@ -52,7 +52,7 @@ services:
   redis-sentinel-2:
     <<: *sentinel
     ports:
-      - "26380:26379"
+      - "127.0.0.1:26380:26379"
     environment:
       <<: *sentinel-environment
       REDOUBT_EXTRA_PORTS: "26380"
@@ -61,7 +61,7 @@ services:
   redis-sentinel-3:
     <<: *sentinel
     ports:
-      - "26381:26379"
+      - "127.0.0.1:26381:26379"
     environment:
       <<: *sentinel-environment
       REDOUBT_EXTRA_PORTS: "26381"
@@ -78,7 +78,7 @@ services:
       MASTER_NAME: redis
       SENTINEL_URL: redis-sentinel-1:26379,redis-sentinel-2:26380,redis-sentinel-3:26381
     ports:
-      - "8000:8000"
+      - "127.0.0.1:8000:8000"
     depends_on:
       - redis-sentinel-1
       - redis-sentinel-2

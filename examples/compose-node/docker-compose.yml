@@ -3,9 +3,12 @@ version: "3.8"
 
 x-node: &node
   image: ${REDOUBT_IMAGE:-redoubt}
-  command: node --peers node-1,node-2,node-3
+  # The application's user may use all data, and cannot change users or settings.
+  command: >-
+    node --peers node-1,node-2,node-3
+    --user "app on >${APP_PASSWORD:?choose a password for the application} ~* &* +@all -@admin"
   environment:
-    REDOUBT_PASSWORD: ${REDOUBT_PASSWORD:-change-me}
+    REDOUBT_PASSWORD: ${REDOUBT_PASSWORD:?choose a password for the administrator}
   networks:
     default:
       # This name leads to every machine that runs, for clients without a router.
@@ -18,9 +21,9 @@ x-django: &django
   image: redoubt-django-example
   environment:
     DJANGO_SETTINGS_MODULE: project.router_settings
-    REDIS_URL: redis://:${REDOUBT_PASSWORD:-change-me}@router:6400
-    CELERY_BROKER_URL: redis://:${REDOUBT_PASSWORD:-change-me}@router:6400/0
-    CELERY_RESULT_BACKEND: redis://:${REDOUBT_PASSWORD:-change-me}@router:6400/1
+    REDIS_URL: redis://app:${APP_PASSWORD}@router:6400
+    CELERY_BROKER_URL: redis://app:${APP_PASSWORD}@router:6400/0
+    CELERY_RESULT_BACKEND: redis://app:${APP_PASSWORD}@router:6400/1
   depends_on: [router]
 
 services:
@@ -39,7 +42,8 @@ services:
     image: ${REDOUBT_IMAGE:-redoubt}
     command: router --sentinel node-1:26379,node-2:26379,node-3:26379
     environment:
-      REDOUBT_ROUTER_PASSWORD: ${REDOUBT_PASSWORD:-change-me}
+      REDOUBT_ROUTER_USER: app
+      REDOUBT_ROUTER_PASSWORD: ${APP_PASSWORD}
     depends_on: [node-1, node-2, node-3]
     restart: unless-stopped
     stop_grace_period: 10s

@@ -5,6 +5,7 @@ import re
 import urllib.request
 
 NODES = ["node-1", "node-2", "node-3"]
+PASSWORDS = {"REDOUBT_PASSWORD": "admin-secret", "APP_PASSWORD": "app-secret"}
 
 
 def walk_through(stack, wait_until):
@@ -36,6 +37,8 @@ def walk_through(stack, wait_until):
     stack.compose("up", "-d")
     wait_for_master()
     visit()
+    as_app = "redoubt", "cli", "--user", "app", "-a", PASSWORDS["APP_PASSWORD"]
+    assert "NOPERM" in stack.execute(NODES[0], *as_app, "acl", "setuser", "other")
     # Each machine in turn, so that the master and the one that the clients use are both hit.
     for verb in "kill", "stop":
         master = wait_for_master()

@@ -8,7 +8,7 @@ import urllib.request
 import pytest
 
 from engine import build_python_image, docker, ip_of, wait_until
-from node_example import walk_through
+from node_example import PASSWORDS, walk_through
 from test_compose import NODES, REDIS_SERVICES, SENTINELS, example
 
 
@@ -106,6 +106,7 @@ def test_the_node_example(tmp_path, monkeypatch, python_image):
     built = "build: ../compose-django/project\n  image: redoubt-django-example"
     assert built in file.read_text()
     file.write_text(file.read_text().replace(built, f"image: {python_image}"))
+    (stack.folder / ".env").write_text("".join(f"{name}={value}\n" for name, value in PASSWORDS.items()))
     stack.execute = lambda service, *words: docker("exec", stack.container(service), *words, check=False)
     stack.remove_volume = lambda name: docker("volume", "rm", f"{stack.project}_{name}")
     stack.ip = lambda service: ip_of(stack.container(service))

@@ -90,11 +90,11 @@ class Service:
 
 
 class Stack:
-    """The verbs of `docker compose` that the examples use. Variables have their defaults."""
+    """The verbs of `docker compose` that the examples use. A variable that is not given has its default."""
 
-    def __init__(self, world, file):
+    def __init__(self, world, file, **variables):
         self.world, self.file = world, file
-        text = re.sub(r"\$\{\w+:-(.*?)\}", r"\1", file.read_text())
+        text = re.sub(r"\$\{(\w+)(?::-(.*?)|:\?.*?)?\}", lambda it: it[2] or variables[it[1]], file.read_text())
         self.services = {name: Service(self, name, spec) for name, spec in yaml.safe_load(text)["services"].items()}
         (world.dir / "root").mkdir()
         (world.dir / "nsswitch.conf").write_text("hosts: files\n")

@@ -12,6 +12,6 @@ pytestmark = [pytest.mark.redoubt_only, pytest.mark.full, pytest.mark.root]
 
 
 def test_django_and_celery_outlast_kill_stop_down_and_a_lost_volume(world):
-    walk_through = runpy.run_path(str(ROOT / "tests/docker/node_example.py"))["walk_through"]
-    stack = Stack(world, ROOT / "examples/compose-node/docker-compose.yml")
-    walk_through(stack, functools.partial(wait_until, timeout=4 * PATIENCE, every=0.3))
+    example = runpy.run_path(str(ROOT / "tests/docker/node_example.py"))
+    stack = Stack(world, ROOT / "examples/compose-node/docker-compose.yml", **example["PASSWORDS"])
+    example["walk_through"](stack, functools.partial(wait_until, timeout=4 * PATIENCE, every=0.3))
