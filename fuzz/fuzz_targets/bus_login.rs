@@ -13,6 +13,10 @@ impl Members for OneMember {
         b"member secret".into()
     }
 
+    fn challenge(&self, _: std::net::SocketAddr) -> Option<proof::Challenge> {
+        None
+    }
+
     fn admits(&self, login: &[u8]) -> bool {
         login == self.own_login()
     }

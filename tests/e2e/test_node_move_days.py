@@ -222,6 +222,8 @@ def test_the_plan_names_what_changes_and_the_fence_holds(world):
         assert words in output
     with pytest.raises(redis.ReadOnlyError):
         old.client().set("late", 1)
+    assert "NOPERM" in a.at(a.port, "FLUSHALL") and a.at(a.port, "ACL", "DRYRUN", "default", "FLUSHDB") == "OK"
+    assert a.at(a.port, "ACL", "LIST")[0].endswith("+@all -flushall")
     assert [it.cmd("EVALSHA", seen, 0) for it in (a, b, c)] == [2] * 3
     master = master_of([a, b, c])
     master.kill9()
@@ -237,22 +239,22 @@ def test_a_fence_that_lets_writes_through_aborts_the_cutover(world):
 
 
 @FULL
-def test_a_certificate_for_another_name_is_refused_or_reported(world, certs):  # noqa: F811
+def test_a_certificate_for_another_name_is_refused(world, certs):  # noqa: F811
     port, trust = free_port(), {"SSL_CERT_FILE": str(certs.ca.cert)}
     files = f"tls-cert-file {certs.server.cert}", f"tls-key-file {certs.server.key}"
     source(world, "bind 127.0.0.1 127.0.0.2", f"tls-port {port}", "tls-auth-clients no", *files)
-    lines = [("127.0.0.2", "--from-check-name", "yes"), ("127.0.0.2",), ("localhost", "--from-check-name", "yes")]
+    lines = [("127.0.0.2",), ("127.0.0.2", "--from-check-name", "no"), ("localhost",)]
     strict, lenient, right = machines = [single(world, f"rediss://{host}:{port}", *more) for host, *more in lines]
     for machine in machines:
         machine.variables = trust
         machine.start()
     assert "is not for 127.0.0.2" in strict.fails()
-    wait_note(lenient, "is for another name")
-    assert "another name" not in wait_note(right, "Every machine has the data")
-    line = "cli", "--tls", "-h", "127.0.0.2", "-p", port
-    (code, output), refused = tool(*line, "ping", **trust), tool(*line, "--check-name", "ping", **trust)
-    assert code == 0 and "impostor" in output and "PONG" in output
-    assert refused[0] == 1 and "PONG" not in refused[1]
+    for machine in lenient, right:
+        wait_note(machine, "Every machine has the data")
+    own_ca = "--cacert", certs.ca.cert
+    for options, works in ([], False), (["--sni", "localhost"], True), (own_ca, True), ([*own_ca, "--check-name"], False):
+        for line in ["cli", "-h", "127.0.0.2", "-p", port, "--tls", *options, "ping"], ["doctor", f"127.0.0.2:{port}", "--tls", *options]:
+            assert ("is not for 127.0.0.2" not in tool(*line, **trust)[1]) == works, line
 
 
 @FULL

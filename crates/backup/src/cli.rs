@@ -217,12 +217,13 @@ impl GroupArgs {
     fn servers(self, seeds: Vec<Address>, machine_login: MachineLogin) -> Result<Servers> {
         let GroupArgs { master, pass_file, machine_dir, connect } = self;
         let finder = connect.clone();
+        let proofs = topology::Proofs::default();
         let load = move || {
             let password = pass_file.as_deref().map(read_password).transpose()?;
             let mut options =
                 connect.clone().with_password(password).load().map_err(|why| anyhow!(why))?;
             options.login = machine_dir.as_deref().and_then(machine_login).or(options.login);
-            anyhow::Ok(options)
+            anyhow::Ok(topology::Options { proofs: proofs.clone(), ..options })
         };
         let first = load()?;
         // Without shards, the client port serves these commands itself.

@@ -22,7 +22,7 @@ pub fn card(master: &Master, options: &Options, request: &Request) -> Result<Car
     let (mut client, _) = options.connect(&Address::new(&master.address.host, port))?;
     if let Some(login) = options.login.clone() {
         let user = login.user.filter(|user| user != "default").or(Some(PASSWORD_USER.into()));
-        Failure::check(client.call(&Login { user, ..login }.command())?)?;
+        Failure::check(options.authenticate(&mut client, &Login { user, ..login })?)?;
     }
     let reply =
         Failure::check(client.call(&["SENTINEL", "GROUP", &serde_json::to_string(request)?])?)?;

@@ -439,7 +439,7 @@ directives! {
     "Security" {
         requirepass: Text = "requirepass", UNSET, "", Runtime, SECRET, "Password of the default user.";
         aclfile: Text = "aclfile", TEXT, "", AtStart, 0, "File with ACL users.";
-        hide_user_data_from_log: bool = "hide-user-data-from-log", BOOL, "no", Runtime, HIDDEN, "Keep keys and command arguments out of the log (since 7.4).";
+        hide_user_data_from_log: bool = "hide-user-data-from-log", BOOL, "yes", Runtime, HIDDEN, "Keep keys and command arguments out of the log (since 7.4).";
         acllog_max_len: u64 = "acllog-max-len", int(0, LONG), "128", Runtime, 0, "Maximum length of the ACL LOG.";
         acl_pubsub_default: AclPubsubDefault = "acl-pubsub-default", CHOICE, "resetchannels", Runtime, 0, "Default channel permissions of a new user.";
         enable_protected_configs: Allowed = "enable-protected-configs", CHOICE, "no", AtStart, 0, "Who may change protected directives.";

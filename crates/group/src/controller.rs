@@ -46,8 +46,10 @@ const BUSY_MS: u64 = 50;
 const IDLE_MS: u64 = 200;
 /// The pause after a failed save.
 const RETRY_MS: u64 = 500;
-const STALE_PASSWORD: &str = "Its REDOUBT_PASSWORD is not the group's password, and does not change that: `redoubt group password` does. Give it \
-    the current one, which it needs to rejoin after losing its directory.";
+const STALE_PASSWORD: &str = "Its REDOUBT_PASSWORD is not the group's password any more. Give it the current one, which it needs to \
+    rejoin after losing its directory.";
+const IGNORED_PASSWORD: &str = "has a REDOUBT_PASSWORD that is not the group's password, and the old password is still valid. To change the \
+    password, run `redoubt group password --dir` on a machine. Otherwise restart this machine with the group's password.";
 
 /// See the module's documentation.
 pub struct Controller {
@@ -178,6 +180,9 @@ impl Controller {
         if self.is_saved() && !local.is_stopping {
             self.formation.renew(new_secret);
         }
+        if local.has_current_users && self.accepts_own_password(&self.users.own.users) {
+            self.options.password.iter().for_each(|it| self.formation.note_valid_password(&it.1));
+        }
         self.formation.step(now, health);
         if let Some(standing) = standing.filter(|_| !local.is_stopping) {
             self.steps.step(now, standing, &mut self.formation, &mut out);
@@ -200,6 +205,13 @@ impl Controller {
                     result.summary(),
                 )
             }
+        })
+    }
+
+    /// Whether `REDOUBT_PASSWORD` logs in.
+    fn accepts_own_password(&self, users: &[User]) -> bool {
+        self.options.password.as_ref().is_some_and(|(name, hash)| {
+            users.iter().any(|it| it.name == *name && (it.is_open || it.hashes.contains(hash)))
         })
     }
 
@@ -303,13 +315,14 @@ impl Controller {
             users_stamp: stamp,
             ..self.formation.card()
         };
-        if let Some((name, hash)) = &self.options.password {
-            let accepts =
-                |user: &User| user.name == *name && (user.is_open || user.hashes.contains(hash));
+        if let Some((_, hash)) = &self.options.password {
             if users.iter().any(User::is_open_default) {
                 card.add_remark(Code::NoPassword, NO_PASSWORD.into());
-            } else if local.has_current_users && !users.iter().any(accepts) {
-                card.add_remark(Code::Options, STALE_PASSWORD.into());
+            } else if local.has_current_users && !self.accepts_own_password(&users) {
+                match self.formation.has_had_password(hash) {
+                    true => card.add_remark(Code::Options, STALE_PASSWORD.into()),
+                    false => card.add_remark(Code::IgnoredPassword, IGNORED_PASSWORD.into()),
+                }
             }
         }
         let view = self.formation.view(&card, local.unix_ms);
@@ -328,7 +341,15 @@ impl Controller {
         (self.version, self.state) = (card.version, status.state);
         let gets_password =
             self.formation.contacts().filter(|it| it.1).map(|it| it.0.clone()).collect();
-        Publication { card: card.into(), users, status, is_isolated, gets_password }
+        let allows_plain_logins = self.formation.allows_plain_logins();
+        Publication {
+            card: card.into(),
+            users,
+            status,
+            is_isolated,
+            gets_password,
+            allows_plain_logins,
+        }
     }
 
     /// A machine whose router alone cannot reach a master counts too.

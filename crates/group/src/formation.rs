@@ -81,6 +81,8 @@ pub enum Answer {
     OtherSentinel(Vec<String>),
     /// It accepts none of this machine's logins.
     Refused,
+    /// A server that gives no proof, and so has got no login.
+    Unproven(String),
     /// A machine whose release cannot run beside this one.
     OlderRelease,
     /// Why there is no answer.
@@ -182,7 +184,7 @@ impl Formation {
         let literal = settings.seeds.iter().filter(|seed| seed.literal().is_some());
         let mut formation = Formation {
             resolved: literal.map(|seed| (seed.clone(), vec![seed.clone()])).collect(),
-            me: Machine { serial, replaces, has_module_types: true, ..me },
+            me: Machine { serial, replaces, has_module_types: true, gives_proofs: true, ..me },
             is_known: saved.has_served,
             found: match settings.source {
                 Some(_) => Found::Pending("It has not been checked yet.".into()),
@@ -219,6 +221,18 @@ impl Formation {
     /// What must be on disk.
     pub fn saved(&self) -> &Saved {
         &self.saved
+    }
+
+    /// See [`Saved::valid_password`].
+    pub fn note_valid_password(&mut self, hash: &str) {
+        self.saved.valid_password = Some(hash.into());
+    }
+
+    /// Whether this password has been the group's, as far as this machine knows.
+    pub fn has_had_password(&self, hash: &String) -> bool {
+        let mut rotations = self.saved.roster.iter().flat_map(|roster| roster.rotations.all());
+        self.saved.valid_password.as_ref() == Some(hash)
+            || rotations.any(|it| it.old.contains(hash))
     }
 
     /// See [`Card::version`].
@@ -268,6 +282,16 @@ impl Formation {
     pub fn contacts(&self) -> impl Iterator<Item = (&Address, bool)> {
         let is_seed = |at: &Address| self.resolved.values().flatten().any(|seed| seed == at);
         self.contacts.keys().map(move |at| (at, !self.is_known || is_seed(at)))
+    }
+
+    /// Whether a server that gives no proof may get a login: a machine of the last release, or a sentinel of a group that moves in.
+    /// A machine without a group first waits for the others to tell it.
+    pub fn allows_plain_logins(&self) -> bool {
+        let mut offered = self.heard.values().filter_map(|(_, card)| card.roster.as_ref());
+        match &self.saved.roster {
+            Some(roster) => !roster.needs_proofs,
+            None => self.has_tried_all() && !offered.any(|roster| roster.needs_proofs),
+        }
     }
 
     /// Whether the data node and the vote may be used.
@@ -495,8 +519,13 @@ impl Formation {
         }
     }
 
-    /// Whether everybody has had the time for a first answer.
+    /// Whether everybody has had the time for a first answer, and has got the logins that it may have.
     fn has_asked_all(&self) -> bool {
+        let is_unproven = |(_, answer): (_, &Answer)| matches!(answer, Answer::Unproven(_));
+        self.has_tried_all() && !(self.allows_plain_logins() && self.answers().any(is_unproven))
+    }
+
+    fn has_tried_all(&self) -> bool {
         let is_late = |since| self.now.since(since) >= FIRST_ANSWER_MS;
         let is_resolved = self.settings.seeds.iter().all(|seed| self.resolved.contains_key(seed));
         (is_resolved || is_late(self.started))
@@ -555,6 +584,7 @@ impl Formation {
             self.me.serial = entry.map(|entry| entry.serial).max(replaced).unwrap_or(0) + 1;
             roster.machines.insert(self.me.id, self.me.clone());
         }
+        roster.needs_proofs |= !roster.has_guests && roster.active().all(|it| it.gives_proofs);
     }
 
     /// Remembers what the next start needs.

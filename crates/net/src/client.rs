@@ -2,6 +2,7 @@
 
 use crate::Stream;
 use os::time::{Duration, Instant};
+use proof::{Challenge, Verdict};
 use resp::{ReplyParser, Value};
 use std::io::{self, ErrorKind, Write};
 
@@ -48,6 +49,14 @@ impl Client {
             Value::Error(text) => Err(io::Error::other(String::from_utf8_lossy(&text))),
             value => Ok(value),
         }
+    }
+
+    /// Asks the peer to prove that it knows this password. The password itself is not sent.
+    pub fn challenge(&mut self, user: &[u8], password: &[u8]) -> io::Result<Verdict> {
+        let (dialled, mut seed) = (self.stream.peer().ok_or(ErrorKind::NotConnected)?, [0; 32]);
+        os::sys::fill_random(&mut seed);
+        let challenge = Challenge::new(user, password, dialled, &seed);
+        Ok(challenge.check(self.call(&challenge.command())?.line()))
     }
 
     /// Sends a command.

@@ -77,6 +77,24 @@ impl Stream {
         Err(last)
     }
 
+    /// Takes over a connected socket, and its TLS state after the handshake.
+    pub fn from_parts(
+        tcp: TcpStream,
+        tls: Option<Channel>,
+        timeout: Duration,
+    ) -> io::Result<Stream> {
+        tcp.set_nonblocking(true)?;
+        let (peer, tls) = (tcp.peer_addr()?, tls.map(|channel| Arc::new(Mutex::new(channel))));
+        Ok(Stream { socket: Socket::Tcp(tcp, peer), tls, timeout, cancel: None })
+    }
+
+    /// The reverse. `None` for a Unix socket, and while there is a second handle.
+    pub fn into_parts(self) -> Option<(TcpStream, Option<Channel>)> {
+        let Socket::Tcp(tcp, _) = self.socket else { return None };
+        let Some(tls) = self.tls else { return Some((tcp, None)) };
+        Some((tcp, Some(Arc::into_inner(tls)?.into_inner().ok()?)))
+    }
+
     /// Connects to a Unix socket, without a timeout.
     pub fn connect_unix(path: impl AsRef<std::path::Path>) -> io::Result<Stream> {
         let unix = UnixStream::connect(path)?;

@@ -9,9 +9,13 @@
 //! The rules themselves are the business of the crate `acl`.
 
 mod members;
+mod open_sentinel;
+mod proofs;
 mod routers;
 mod seated;
 mod sentinels;
+
+pub use proofs::ProofScope;
 
 use crate::client::ClientInfo;
 use crate::registry::{CommandEntry, CommandRef, registry};
@@ -65,8 +69,9 @@ impl UserCell {
 }
 
 impl Session {
-    fn set_user(&mut self, user: Arc<UserCell>) {
+    fn set_user(&mut self, user: Arc<UserCell>, password: Option<&[u8]>) {
         let mut names = lock(&self.info.names);
+        names.password_hash = password.map(acl::hash);
         (names.user, names.login) = (user.name().to_vec(), Some(Arc::clone(&user)));
         self.user = user;
     }
@@ -83,6 +88,7 @@ pub struct Access {
     members: Mutex<members::Members>,
     /// See [`Access::become_machine`].
     is_machine: AtomicBool,
+    proofs: proofs::Proofs,
     /// See [`Node::settle_password`].
     password_wins: AtomicBool,
     /// ACL LOG.
@@ -99,6 +105,7 @@ impl Access {
             default,
             members: Mutex::default(),
             is_machine: config.masteruser.as_bytes().starts_with(members::PREFIX).into(),
+            proofs: proofs::Proofs::default(),
             password_wins: AtomicBool::new(false),
             log: Mutex::default(),
         };
@@ -289,7 +296,7 @@ impl Node {
     /// Gives a connection to the user `default`, let in if that needs no password.
     pub(crate) fn set_default_user(&self, session: &mut Session) {
         let _users = lock(&self.access.users);
-        session.set_user(self.access.default_user());
+        session.set_user(self.access.default_user(), None);
         session.authenticated = self.access.is_open() && !self.is_guarded(&session.info);
         session.early_password = Some(Box::default());
     }
@@ -419,7 +426,7 @@ impl Node {
                 if cell.rules().needs_no_password() && self.is_guarded(&session.info) {
                     return Err(members::GUARDED);
                 }
-                session.set_user(Arc::clone(cell));
+                session.set_user(Arc::clone(cell), Some(password));
                 session.authenticated = true;
                 return Ok(());
             }

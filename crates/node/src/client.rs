@@ -57,6 +57,8 @@ pub struct ClientNames {
     pub user: Vec<u8>,
     /// That user's rights.
     pub(crate) login: Option<Arc<crate::access::UserCell>>,
+    /// The hash of the password that it has logged in with.
+    pub(crate) password_hash: Option<String>,
     /// The view that it last asked for with a master's name (`mymaster@outside`).
     pub named_view: Option<String>,
     /// The flag of the keys that it watches.

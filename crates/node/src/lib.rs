@@ -70,7 +70,7 @@ mod tracking;
 mod views;
 mod worker;
 
-pub use access::{Access, UserCell, check_user_lines, check_users};
+pub use access::{Access, ProofScope, UserCell, check_user_lines, check_users};
 pub use aof::{Aof, AofState};
 pub use aof_group::{GateVisit, SyncGroup};
 pub use apply::{FileApplier, Stray, StreamApplier, Unsupported};

@@ -17,6 +17,9 @@ pub trait SentinelMode: Send + Sync {
     /// [`crate::Message::Unblock`] will bring it.
     fn command(&self, client: &ClientInfo, args: &Args<'_>, reply: &mut Reply) -> Option<u64>;
 
+    /// The hashes of the data nodes' passwords that it holds. None after an explicit `protected-mode no`.
+    fn guarded_passwords(&self) -> Vec<String>;
+
     /// INFO: of the process's own `sections` (lower-case name, text) and of the sentinel's those
     /// that `names` ask for; all when there are no names.
     fn info(&self, client: &ClientInfo, names: &[&[u8]], sections: &[(&str, String)]) -> String;

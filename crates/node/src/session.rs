@@ -133,6 +133,8 @@ pub struct Session {
     pub importing: bool,
     /// A FAILOVER that no sentinel led has held it: its writes are held on, to be run by the new master.
     pub is_carried: bool,
+    /// The size of the reply to its last `HELLO 2 PROVE`.
+    pub proof_bytes: u64,
     /// Prefixes of keys that are tracked in BCAST mode.
     pub prefixes: BTreeSet<Vec<u8>>,
     /// CLIENT CAPA, HELLO … said by a replica: REPLCONF in progress.
@@ -240,6 +242,7 @@ impl Session {
             asking: false,
             importing: false,
             is_carried: false,
+            proof_bytes: 0,
             prefixes: BTreeSet::new(),
             is_replica: false,
             is_monitor: false,

@@ -165,7 +165,7 @@ struct Target {
     /// Connect with TLS
     #[arg(long, global = true)]
     tls: bool,
-    /// Refuse a certificate for another host name
+    /// Check the host name with --cacert too
     #[arg(long, global = true)]
     check_name: bool,
     /// Trust these CA certificates; implies --tls

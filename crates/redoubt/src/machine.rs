@@ -5,10 +5,12 @@ mod fill;
 use crate::container::{env, privileges};
 use group::wire::Saved;
 use runtime::{Handle, log};
+use rustix::{fs::Mode, process::umask};
 use service::{EXIT_BAD_INPUT, Options, Service};
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -89,6 +91,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     {
         return fail(why, EXIT_BAD_INPUT);
     }
+    let given_umask = umask(Mode::RWXG | Mode::RWXO);
     crate::program::begin_serving();
     let ((stop, stopped), mut backup) = (channel::<()>(), None);
     let mut started = None;
@@ -98,7 +101,9 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         fill::spawn(&options, &service)?;
         if options.backup_to.is_some() {
             let (options, service) = (options.clone(), service.clone());
-            backup = Some(std::thread::spawn(move || keep_backup(&options, &service, &stopped)));
+            backup = Some(std::thread::spawn(move || {
+                keep_backup(&options, &service, given_umask, &stopped)
+            }));
         }
         started = Some(service.clone());
         Ok::<_, String>(service)
@@ -144,7 +149,7 @@ fn backup_buffer_mib(limit: u64, maxmemory: u64) -> u64 {
 
 /// Keeps `redoubt backup follow` running until `stopped` closes. It is a process of its own, so that its buffers do not count
 /// toward `maxmemory`. Every machine runs one, and the archive lets one of them write.
-fn keep_backup(options: &Options, service: &Handle<Service>, stopped: &Receiver<()>) {
+fn keep_backup(options: &Options, service: &Handle<Service>, mask: Mode, stopped: &Receiver<()>) {
     service.instance().enter();
     let (mut child, mut due, mut pause) = (None::<Child>, Instant::now(), RESTART[0]);
     while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
@@ -159,7 +164,7 @@ fn keep_backup(options: &Options, service: &Handle<Service>, stopped: &Receiver<
             (due, pause) = (Instant::now() + pause, (2 * pause).min(RESTART[1]));
         }
         if child.is_none() && Instant::now() >= due && service.role().card().health.is_copy() {
-            child = start_backup(options, service).unwrap_or_else(|error| {
+            child = start_backup(options, service, mask).unwrap_or_else(|error| {
                 log::warning(&format!("Cannot start the backup: {error}"));
                 due = Instant::now() + RESTART[1];
                 None
@@ -186,7 +191,12 @@ fn stop_backup(mut child: Child) {
     _ = child.kill();
 }
 
-fn start_backup(options: &Options, service: &Handle<Service>) -> io::Result<Option<Child>> {
+/// The follower gets the umask that the machine was given, because other machines and users share its archive.
+fn start_backup(
+    options: &Options,
+    service: &Handle<Service>,
+    mask: Mode,
+) -> io::Result<Option<Child>> {
     let Some((local, login)) = service.role().access() else { return Ok(None) };
     let (output, input) = io::pipe()?;
     let mut command = Command::new(cli::up::own_program());
@@ -212,6 +222,12 @@ fn start_backup(options: &Options, service: &Handle<Service>) -> io::Result<Opti
     }
     command.args(local.tls_args).env_remove("REDOUBT_PASSWORD").env_remove("NOTIFY_SOCKET");
     command.envs(login.map(|login| ("REDISCLI_AUTH", OsString::from_vec(login.password))));
+    let restore_umask = move || {
+        umask(mask);
+        Ok(())
+    };
+    // SAFETY: between fork and exec the closure makes one system call, which is async-signal-safe, and touches no memory.
+    unsafe { command.pre_exec(restore_umask) };
     let child = command.stdin(Stdio::null()).stdout(input.try_clone()?).stderr(input).spawn()?;
     let relay = move || {
         for line in BufReader::new(output).lines().map_while(Result::ok) {

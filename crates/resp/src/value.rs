@@ -63,6 +63,14 @@ impl Value {
         }
     }
 
+    /// The text of a status or an error. Any other value has none.
+    pub fn line(&self) -> &[u8] {
+        match self {
+            Value::Simple(text) | Value::Error(text) => text,
+            _ => &[],
+        }
+    }
+
     /// True for an error reply whose text begins with `code`.
     pub fn is_error(&self, code: &str) -> bool {
         matches!(self, Value::Error(text) if text.starts_with(code.as_bytes()))

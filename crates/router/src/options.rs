@@ -145,6 +145,9 @@ pub struct Options {
     /// That data node. Its `maxclients` replaces the option.
     #[arg(skip)]
     pub local_node: Option<Arc<dyn LocalNode>>,
+    /// Whether that machine's group requires proofs. Any other router finds that out.
+    #[arg(skip)]
+    pub proofs: topology::Proofs,
     /// That machine's group is moving in, so its master may keep a change of users to itself.
     #[arg(skip)]
     pub is_moving_in: Arc<AtomicBool>,

@@ -18,12 +18,7 @@ const EIO: i32 = 5;
 /// that is mounted by itself into a container) it is written in place, after a copy was kept.
 /// Files that hold passwords are for their owner alone.
 pub fn replace(path: &Path, text: &[u8], secret: bool) -> io::Result<()> {
-    let mode = match os::fs::metadata(path) {
-        Ok(meta) if !secret => meta.permissions().mode() & 0o777,
-        Ok(meta) => meta.permissions().mode() & 0o700,
-        Err(_) if secret => Holds::Secrets.mode(),
-        Err(_) => 0o644,
-    };
+    let mode = mode_for(path, secret);
     match copies::track(path, text, mode, rename_over) {
         Ok(()) => sync_dir_of(path),
         // On a failing disk, writing in place would only destroy the old contents.
@@ -37,9 +32,18 @@ pub fn replace(path: &Path, text: &[u8], secret: bool) -> io::Result<()> {
     }
 }
 
+fn mode_for(path: &Path, secret: bool) -> u32 {
+    match os::fs::metadata(path) {
+        Ok(meta) if !secret => meta.permissions().mode() & 0o777,
+        Ok(meta) => meta.permissions().mode() & 0o700,
+        Err(_) if secret => Holds::Secrets.mode(),
+        Err(_) => 0o644,
+    }
+}
+
 /// Like [`replace`], for a file that must never be torn. It fails rather than write in place.
 pub fn replace_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
-    copies::track(path, text, 0o644, rename_over).and_then(|()| sync_dir_of(path))
+    copies::track(path, text, mode_for(path, false), rename_over).and_then(|()| sync_dir_of(path))
 }
 
 /// Like [`replace_atomically`], for a file that only its owner may read.
@@ -66,19 +70,23 @@ fn rename_over(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
     let mut temp = path.as_os_str().to_owned();
     temp.push(format!(".{}.tmp", os::process::id()));
     let temp = PathBuf::from(temp);
-    let renamed = write_synced(&temp, text, mode).and_then(|()| os::fs::rename(&temp, path));
+    // A new file follows the umask, and any other keeps its mode.
+    let written = write_synced(&temp, text, mode, os::fs::exists(path).unwrap_or(false));
+    let renamed = written.and_then(|()| os::fs::rename(&temp, path));
     renamed.inspect_err(|_| _ = os::fs::remove_file(&temp))
 }
 
-fn write_synced(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
+fn write_synced(path: &Path, text: &[u8], mode: u32, ignores_umask: bool) -> io::Result<()> {
     // An old file would keep its mode.
     if os::fs::exists(path)? {
         os::fs::remove_file(path)?;
     }
     let mut file =
         os::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?;
-    // This only adds what the umask has taken, so a file system without chmod does no harm.
-    let _ = file.set_permissions(os::fs::Permissions::from_mode(mode));
+    if ignores_umask {
+        // This only adds what the umask has taken, so a file system without chmod does no harm.
+        let _ = file.set_permissions(os::fs::Permissions::from_mode(mode));
+    }
     file.write_all(text)?;
     file.sync_all()
 }
@@ -104,7 +112,7 @@ fn in_place(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
     ));
     // Without a copy a crash in the next line would lose the file; with a read-only place for
     // copies we still have to try.
-    let kept = write_synced(&copy, &old, mode & Holds::Secrets.mode()).is_ok();
+    let kept = write_synced(&copy, &old, mode & Holds::Secrets.mode(), false).is_ok();
     file.write_all(text)?;
     file.set_len(text.len() as u64)?;
     file.sync_all()?;

@@ -41,15 +41,9 @@ impl Tls {
         Ok(())
     }
 
-    /// Like [`Tls::load`], for a role that only connects with TLS and may have no certificate. For `report`, see
-    /// [`ClientSettings::reporting`].
-    pub fn load_client(
-        &self,
-        options: &ClientOptions,
-        report: impl Fn(&str) + Send + Sync + 'static,
-    ) -> Result<(), String> {
-        self.client
-            .store(Some(ClientSettings::reporting(options, &Disk::default(), report)?.into()));
+    /// Like [`Tls::load`], for a role that only connects with TLS and may have no certificate.
+    pub fn load_client(&self, options: &ClientOptions) -> Result<(), String> {
+        self.client.store(Some(ClientSettings::new(options, &Disk::default())?.into()));
         Ok(())
     }
 

@@ -230,7 +230,7 @@ fn proven_dead(c: &mut Core, link: crate::link::LinkId, grace: u64) -> bool {
         return false;
     }
     match c.links[&link].cmd {
-        Channel::Up { .. } => false,
+        Channel::Up { .. } => c.links[&link].has_met_stranger(),
         Channel::Connecting { .. } => true,
         Channel::Idle { .. } => proof.failed,
     }

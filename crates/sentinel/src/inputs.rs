@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use proof::Verdict;
 use resp::Value;
 use stdx::{MonoMs, Routine};
 
@@ -153,6 +154,22 @@ impl Sentinel {
         refusals::note_reply(&mut self.c, id, &pending, value);
         match pending {
             Pending::Ignored | Pending::Once(_) | Pending::Hello => {}
+            Pending::Proof(challenge) => {
+                let verdict = challenge.check(value.line());
+                if !verdict.is_proven() && !refusals::turns_away(value) {
+                    let refusal = Value::Error(verdict.to_string().into());
+                    refusals::note(&mut self.c, id, refusals::AUTH, &refusal);
+                }
+                let Core { links, io, .. } = &mut self.c;
+                let link = links.get_mut(&id).expect("the reply came on it");
+                let is_stranger = matches!(verdict, Verdict::Unsupported(_))
+                    && !refusals::turns_away(value)
+                    && self.masters.values().any(|m| m.machines.has(&link.addr));
+                match is_stranger {
+                    true => link.drop_stranger(io),
+                    false => link.proof_answered(io, &verdict),
+                }
+            }
             Pending::Auth => {
                 let Core { links, io, .. } = &mut self.c;
                 let link = links.get_mut(&id).expect("the reply came on it");
@@ -241,6 +258,10 @@ impl Sentinel {
 
     /// One message on a subscription.
     fn heard(&mut self, id: LinkId, value: &Value) -> Touched {
+        let Core { links, io, .. } = &mut self.c;
+        if links.get_mut(&id).is_some_and(|link| link.takes_pubsub_proof(io, value)) {
+            return Touched::Nothing;
+        }
         // Errors after the first subscription are about the optional second one.
         let is_subscribed =
             matches!(self.c.link(id).pubsub, crate::link::Channel::Up { heard: true, .. });

@@ -20,6 +20,8 @@ pub(crate) struct Io {
     pub is_batching: bool,
     /// Names that are being looked up, or were lately, and when that was asked.
     resolving: BTreeMap<String, MonoMs>,
+    /// See [`crate::Sentinel::require_proofs`].
+    pub challenger: Option<crate::link::Challenger>,
 }
 
 impl Io {
@@ -32,6 +34,7 @@ impl Io {
             wake: None,
             is_batching: false,
             resolving: BTreeMap::new(),
+            challenger: None,
         }
     }
 

@@ -10,6 +10,8 @@
 
 mod login;
 
+pub(crate) use login::Challenger;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
@@ -49,6 +51,7 @@ pub(crate) enum Pending {
     Ignored,
     /// An error is logged under this name.
     Once(&'static str),
+    Proof(proof::Challenge),
     Auth,
     Hello,
     /// EXEC of a role change.
@@ -273,7 +276,10 @@ impl Link {
             self.encode(&mut bytes, args);
             self.pending.push_back(pending.clone());
         }
-        io.send(conn, bytes);
+        match &mut self.login.held {
+            Some(held) => held.extend(bytes),
+            None => io.send(conn, bytes),
+        }
         true
     }
 
@@ -597,33 +603,34 @@ impl Link {
                 assert_eq!(self.pubsub.conn(), Some(conn), "only the present attempt can succeed");
                 self.pubsub = up;
                 self.pubsub_activity = now;
-                let mut bytes = Vec::new();
-                for (_, words) in self.login.commands() {
-                    self.encode(&mut bytes, &words.iter().map(String::as_str).collect::<Vec<_>>());
-                }
-                let name = format!("{}-pubsub", self.client_name);
-                self.encode(&mut bytes, &["CLIENT", "SETNAME", &name]);
-                self.encode(&mut bytes, &["SUBSCRIBE", HELLO_CHANNEL]);
-                // Apart, so that a user without a right to it still hears hellos.
-                self.encode(&mut bytes, &["SUBSCRIBE", &self.request_channel]);
-                io.send(conn, bytes);
+                self.begin_pubsub(io);
             }
         }
     }
 
+    /// First words on a Pub/Sub connection.
+    fn subscribe(&mut self, io: &mut Io, logs_in: bool) {
+        let Some(conn) = self.pubsub.conn() else { return };
+        let mut bytes = Vec::new();
+        for (_, words) in self.login.commands().iter().filter(|_| logs_in) {
+            self.encode(&mut bytes, &words.iter().map(String::as_str).collect::<Vec<_>>());
+        }
+        let name = format!("{}-pubsub", self.client_name);
+        self.encode(&mut bytes, &["CLIENT", "SETNAME", &name]);
+        self.encode(&mut bytes, &["SUBSCRIBE", HELLO_CHANNEL]);
+        // Apart, so that a user without a right to it still hears hellos.
+        self.encode(&mut bytes, &["SUBSCRIBE", &self.request_channel]);
+        io.send(conn, bytes);
+    }
+
     /// First words on a command connection: login, name, PING.
     fn greet(&mut self, io: &mut Io) {
-        let now = io.now.mono;
-        let logins = self.login.commands();
-        let name = format!("{}-cmd", self.client_name);
-        let setname = ["CLIENT", "SETNAME", name.as_str()];
-        let auths: Vec<Vec<&str>> =
-            logins.iter().map(|(_, words)| words.iter().map(String::as_str).collect()).collect();
-        let pendings = logins.iter().map(|(pending, _)| pending.clone());
-        let mut words: Vec<(Pending, &[&str])> =
-            pendings.zip(auths.iter().map(Vec::as_slice)).collect();
-        words.push((Pending::Once("CLIENT SETNAME"), &setname));
-        words.push((Pending::Ping { sent: now }, &["PING"]));
+        let (now, name) = (io.now.mono, format!("{}-cmd", self.client_name));
+        self.begin_login(io);
+        let words: [(Pending, &[&str]); 2] = [
+            (Pending::Once("CLIENT SETNAME"), &["CLIENT", "SETNAME", &name]),
+            (Pending::Ping { sent: now }, &["PING"]),
+        ];
         if self.send(io, &words) {
             self.owe_ping(now);
         }
@@ -696,8 +703,8 @@ impl Link {
             return None;
         }
         match purpose {
-            LinkPurpose::Command if !values.is_empty() => {
-                // Whatever it says, a process is there to say it.
+            LinkPurpose::Command if values.len() > usize::from(self.login.held.is_some()) => {
+                // Whatever it says after a proof, a process is there to say it.
                 self.proof = None;
             }
             LinkPurpose::Command => {}

@@ -23,6 +23,13 @@ pub struct Machines {
 }
 
 impl Machines {
+    /// Whether this is a machine's data node or sentinel.
+    pub(crate) fn has(&self, addr: &Addr) -> bool {
+        let mut all =
+            self.addresses.iter().flat_map(|(node, sentinel)| sentinel.iter().chain([node]));
+        all.any(|(host, port)| addr.is(host, *port))
+    }
+
     /// The entry of the machine that has this data node.
     pub(crate) fn sentinel_beside(&self, node: &Addr) -> Option<&Option<At>> {
         let is_it = |((host, port), _): &&(At, _)| node.is(host, *port);
@@ -86,6 +93,11 @@ impl Sentinel {
         self.manage_master(name, before, settings);
         self.c.persist();
         self.run(&Touched::All, away);
+    }
+
+    /// From now on, this user's password goes only to a peer that has proven it on the same connection. `key` is secret and random.
+    pub fn require_proofs(&mut self, user: &str, key: &str) {
+        self.c.io.challenger.get_or_insert_with(|| crate::link::Challenger::new(user, key));
     }
 
     /// Sets the further fields of SENTINEL MASTER.

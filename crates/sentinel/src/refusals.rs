@@ -53,7 +53,7 @@ pub(crate) fn turns_away(reply: &Value) -> bool {
 pub(crate) fn note_reply(c: &mut Core, id: LinkId, pending: &Pending, reply: &Value) {
     let (request, stays_open) = match pending {
         _ if turns_away(reply) => (CONNECTION, true),
-        Pending::Ignored | Pending::Poll | Pending::Failover { .. } => return,
+        Pending::Ignored | Pending::Proof(_) | Pending::Poll | Pending::Failover { .. } => return,
         Pending::Ping { .. } if reply.is_error("LOADING") || reply.is_error("MASTERDOWN") => return,
         Pending::Once(request) => (*request, false),
         Pending::Transaction => ("EXEC", false),

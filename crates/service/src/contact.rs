@@ -5,7 +5,7 @@ use crate::lock;
 
 use crate::clocks::{PeerClock, boot_ms};
 use group::formation::{Answer, Input, PlainGroup};
-use group::wire::{Card, Inherited, PASSWORD_USER, Request};
+use group::wire::{Card, Inherited, PASSWORD_USER, Request, User};
 use net::Client;
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex};
 use stdx::is_host;
-use topology::{Address, Cause, Failure, Instance, Login, Resolve, text};
+use topology::{Address, Cause, Exceptions, Failure, Instance, Login, Proofs, Resolve, text};
 
 /// The pause between two questions of a machine that has no group, and of a member.
 const SEEKING: Duration = Duration::from_millis(100);
@@ -33,22 +33,34 @@ pub fn logins_for(login: &Login) -> Vec<Login> {
     }
 }
 
-/// Connects, and tries the logins until one is accepted. The next command shows whether one was needed. Also returns the local
-/// address.
-pub fn open(
+/// Connects, and also returns the local address.
+pub fn connect(
     options: &topology::Options,
     at: &Address,
-    logins: &[Login],
 ) -> Result<(Client, Option<IpAddr>), Failure> {
     let stream = options.connect(at)?.0.into_stream();
     let local = stream.local().map(|addr| addr.ip().to_canonical());
-    let mut client = Client::new(stream, 16 << 20);
+    Ok((Client::new(stream, 16 << 20), local))
+}
+
+/// Tries the logins until one is accepted. A machine that proves none of them is a [`Failure::Denied`]. For any other server, the next
+/// command shows whether it needed a login.
+pub fn log_in(
+    client: &mut Client,
+    logins: &[Login],
+    proofs: &Proofs,
+    exceptions: Exceptions,
+) -> Result<(), Failure> {
+    let mut result = Ok(());
     for login in logins {
-        if !matches!(client.call(&login.command())?, Value::Error(_)) {
-            break;
-        }
+        result = match proofs.log_in(client, login, exceptions) {
+            Ok(Value::Error(_)) => Ok(()),
+            Ok(_) => return Ok(()),
+            Err(denied @ Failure::Denied(_)) => Err(denied),
+            Err(other) => return Err(other),
+        };
     }
-    Ok((client, local))
+    result
 }
 
 /// Sends a request. `None` if a sentinel answers that is not a machine's.
@@ -88,6 +100,8 @@ pub(crate) struct Caller {
     pub name: String,
     /// The logins with the group's password.
     pub passwords: Vec<Login>,
+    /// That of `sentinel-password`, for the sentinels of a group that moves in.
+    pub lookup_login: Option<Login>,
     pub board: Arc<Mutex<Board>>,
     pub events: Sender<Event>,
 }
@@ -118,6 +132,7 @@ impl Caller {
                         continue;
                     }
                     Err(Failure::Denied(_)) => Answer::Refused,
+                    Err(failure @ Failure::Unproven) => Answer::Unproven(failure.to_string()),
                     Err(failure) => Answer::Failed(topology::printable(&failure.to_string())),
                 };
                 refusals = if answer == Answer::Refused { refusals + 1 } else { 0 };
@@ -146,15 +161,9 @@ impl Caller {
         let (client, _) = match link {
             Some(link) => link,
             None => {
-                let mut logins = if card.roster.is_some() {
-                    lock(&self.board).own_logins.clone()
-                } else {
-                    Vec::new()
-                };
-                if lock(&self.board).published.gets_password.contains(at) {
-                    logins.extend(self.passwords.iter().cloned());
-                }
-                link.insert(open(&self.connection, at, &logins)?)
+                let link = link.insert(connect(&self.connection, at)?);
+                self.log_in(&mut link.0, at, card)?;
+                link
             }
         };
         let asked = boot_ms();
@@ -167,6 +176,27 @@ impl Caller {
                 Ok(Answer::Machine(Box::new(card)))
             }
             None => ask_sentinel(client, &self.name),
+        }
+    }
+
+    /// A member's card has the hashes with which a stranger could give proofs. So it goes only where a login may go.
+    fn log_in(&self, client: &mut Client, at: &Address, card: &Card) -> Result<(), Failure> {
+        let board = lock(&self.board);
+        let (published, is_member) = (&board.published, card.roster.is_some());
+        let exceptions = Exceptions {
+            plain: published.allows_plain_logins,
+            open: !is_member || published.users.iter().any(User::is_open_default),
+        };
+        let mut logins = if is_member { board.own_logins.clone() } else { Vec::new() };
+        if published.gets_password.contains(at) {
+            let lookup_login = self.lookup_login.iter().filter(|_| exceptions.plain);
+            logins.extend(self.passwords.iter().chain(lookup_login).cloned());
+        }
+        drop(board);
+        match log_in(client, &logins, &Proofs::default(), exceptions) {
+            // A group without a password admits machines that have no login.
+            Err(Failure::Denied(_)) if exceptions.open && self.passwords.is_empty() => Ok(()),
+            result => result,
         }
     }
 

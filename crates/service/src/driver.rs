@@ -61,13 +61,11 @@ impl Driver {
         (roles, board): (&Arc<Mutex<Roles>>, &Arc<Mutex<Board>>),
         events: &Sender<Event>,
     ) -> Result<Driver, String> {
-        let mut passwords: Vec<Login> =
-            options.admin_login().iter().flat_map(contact::logins_for).collect();
-        passwords.extend(options.sentinel_password.clone().map(Login::password));
         let caller = Caller {
             connection: options.connection(tls),
             name: options.name.clone(),
-            passwords,
+            passwords: options.admin_login().iter().flat_map(contact::logins_for).collect(),
+            lookup_login: options.sentinel_password.clone().map(Login::password),
             board: Arc::clone(board),
             events: events.clone(),
         };

@@ -1,11 +1,13 @@
 //! A machine's directory: `redoubt-machine`, the lock, and an earlier server's files.
 
+use crate::Options;
 use config::Config;
 use group::wire::{FILE_NAME, Saved};
-use os::fs::{self, File};
+use os::fs::{self, File, Permissions};
 use runtime::state_file;
 use server::io::sealed;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// The file's name.
@@ -68,6 +70,40 @@ pub(crate) fn claim(dir: &Path) -> Result<File, String> {
             "Another `redoubt node` uses {}. Each machine needs its own directory.",
             dir.display()
         )),
+    }
+}
+
+/// Closes the machine's files to other users, and the directory too unless it holds anything else. The files that it creates later
+/// are private by the umask. A file system may refuse, or another user may own the directory.
+pub(crate) fn make_private(options: &Options) {
+    let close = |path: &Path| {
+        let mode = fs::metadata(path)?.permissions().mode();
+        // A directory with the sticky bit is meant for everybody.
+        match mode & 0o077 != 0 && mode & 0o1000 == 0 {
+            true => fs::set_permissions(path, Permissions::from_mode(mode & !0o077)),
+            false => Ok(()),
+        }
+    };
+    let (dir, config) = (options.dir(), &options.config);
+    let data = server_files(&dir, config);
+    let entries = fs::read_dir(&dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let (own, others): (Vec<_>, Vec<_>) = entries.partition(|path| {
+        data.contains(path)
+            || path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"redoubt-"))
+    });
+    own.iter()
+        .filter(|path| fs::metadata(path).is_ok_and(|it| it.is_file() || it.is_dir()))
+        .for_each(|path| _ = close(path));
+    let (archive, socket) =
+        (options.backup_to.as_ref().map(PathBuf::from), config.unixsocket.as_path().to_owned());
+    let mut shared = [options.client_socket.clone(), archive, Some(socket)]
+        .into_iter()
+        .flatten()
+        .filter_map(|it| std::path::absolute(it).ok());
+    if others.iter().all(|path| path.ends_with("lost+found"))
+        && !shared.any(|path| path.starts_with(&dir))
+    {
+        _ = close(&dir);
     }
 }
 

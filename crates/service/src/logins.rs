@@ -7,9 +7,11 @@
 use crate::roles::Roles;
 use crate::{Options, hash};
 use group::wire::PASSWORD_USER;
-use group::wire::{Roster, Saved, User, login_name};
+use group::wire::{Machine, Roster, Rotation, Saved, User, login_name};
+use node::ProofScope;
 use runtime::log;
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 const ALL: &str = "~* &* +@all";
@@ -51,9 +53,17 @@ fn ignores_password(options: &Options, users: &[User]) -> bool {
     options.password.is_some() && users.iter().any(User::is_open_default)
 }
 
-/// The machines' names and hashes.
+/// The active machines' names and hashes.
 pub fn of_members(roster: Option<&Roster>) -> BTreeMap<String, Vec<String>> {
-    let machines = roster.into_iter().flat_map(|roster| roster.machines.values());
+    of_machines(roster.into_iter().flat_map(Roster::active))
+}
+
+/// The same for the replaced machines, which may only announce their return.
+fn of_replaced(roster: Option<&Roster>) -> Logins {
+    of_machines(roster.into_iter().flat_map(Roster::replaced_machines))
+}
+
+fn of_machines<'a>(machines: impl Iterator<Item = &'a Machine>) -> Logins {
     machines.map(|it| (login_name(it.id), it.hashes().cloned().collect())).collect()
 }
 
@@ -94,10 +104,12 @@ pub fn lines(
         let votes = if roster.is_some_and(|roster| roster.has_guests) { VOTES } else { "" };
         text.insert("default".into(), line("default", &user, &format!("{LOOKUPS} {votes}")));
     }
-    let members = of_members(roster).into_iter();
-    let members =
-        members.map(|(name, hashes)| line(&name, &User { hashes, ..User::default() }, ALL));
-    text.into_values().chain(members).collect()
+    for (logins, rights) in [(of_members(roster), ALL), (of_replaced(roster), "+sentinel|group")] {
+        for (name, hashes) in logins {
+            text.insert(name.clone(), line(&name, &User { hashes, ..User::default() }, rights));
+        }
+    }
+    text.into_values().collect()
 }
 
 /// Orders the copies of the group's users. Empty until they are stored.
@@ -111,7 +123,47 @@ pub fn users_stamp(node: &node::Node) -> Vec<u64> {
 pub struct Installed {
     members: Logins,
     /// The sentinel's users were made from these, and from whether the group had guests and the logins were in doubt.
-    sentinel_users: Option<(Arc<Vec<User>>, Logins, [bool; 2])>,
+    sentinel_users: Option<(Arc<Vec<User>>, [Logins; 2], [bool; 2])>,
+    /// The connections of old passwords were last closed for these ended overlaps and these users.
+    ended: (Vec<Rotation>, Arc<Vec<User>>),
+}
+
+/// Closes the connections that outlive an overlap. Those of the client port close with their channels.
+fn end_logins(roles: &Roles, rotation: &Rotation) {
+    let alias = (rotation.user == "default").then_some(PASSWORD_USER);
+    for name in [rotation.user.as_str()].into_iter().chain(alias) {
+        nodes(roles).for_each(|node| node.end_logins(name.as_bytes(), &rotation.old));
+    }
+}
+
+/// The data node, and the node that serves the Sentinel port.
+fn nodes(roles: &Roles) -> impl Iterator<Item = &node::Node> {
+    roles.node().into_iter().chain(roles.sentinel().map(|it| it.node()))
+}
+
+/// Tells the roles what to prove, and whether to ask for proofs.
+fn install_proofs(options: &Options, roles: &Roles, saved: &Saved) {
+    let addresses = |it: &Machine| {
+        let ip = it.host.parse::<IpAddr>().ok().or(it.place.as_ref().and_then(|place| place.ip));
+        let ports = [it.data_port, it.sentinel_port].into_iter();
+        let ports = ports.chain(it.place.as_ref().map(|place| place.bus_port));
+        Vec::from_iter(ports.filter_map(|port| Some(SocketAddr::new(ip?, port))))
+    };
+    let machines = || saved.roster.iter().flat_map(|roster| roster.machines.values());
+    let mut own = Vec::from_iter(machines().filter(|it| it.id == saved.id).flat_map(addresses));
+    // Behind NAT, the roster learns of a new `announce` only once another machine has got through.
+    let announced = options.announce.as_ref().and_then(|host| host.parse().ok());
+    own.extend(announced.map(|ip| SocketAddr::new(ip, options.sentinel_port)));
+    let scope = ProofScope {
+        lookup_hash: options.sentinel_password.as_ref().map(|it| hash(it.as_bytes())),
+        foreign: machines().flat_map(addresses).filter(|at| !own.contains(at)).collect(),
+    };
+    nodes(roles).for_each(|node| node.access().set_proof_scope(scope.clone()));
+    if saved.needs_proofs() {
+        roles.node().iter().for_each(|node| node.access().require_proofs());
+        roles.sentinel().iter().for_each(|it| it.require_proofs(&login_name(saved.id)));
+        roles.router.iter().for_each(|it| it.role().proofs().require());
+    }
 }
 
 /// See [`of_members`].
@@ -144,16 +196,24 @@ impl Installed {
             router.role().set_login(crate::file::login(saved));
             router.role().set_moving_in(has_guests);
         }
-        let sources = (users, members, [has_guests, is_doubted]);
+        install_proofs(options, roles, saved);
+        let sources = (users, [members, of_replaced(roster)], [has_guests, is_doubted]);
+        let users = Arc::clone(&sources.0);
         let is_new = self.sentinel_users.as_ref() != Some(&sources);
         if let Some(sentinel) = roles.sentinel.as_ref().filter(|_| is_new) {
             let text = lines(options, &sources.0, roster, is_doubted);
             let node = sentinel.role().machine().node();
-            node.set_member_logins(&sources.1);
+            node.set_member_logins(&sources.1[0]);
             if let Err(why) = node.load_users(text.as_bytes()) {
                 log::warning(&format!("Cannot update the users of the Sentinel port: {why}"));
             }
             self.sentinel_users = Some(sources);
+        }
+        let rotations = roster.into_iter().flat_map(|roster| roster.rotations.all());
+        let ended = (rotations.filter(|it| it.is_done).cloned().collect(), users);
+        if ended != self.ended {
+            ended.0.iter().for_each(|rotation| end_logins(roles, rotation));
+            self.ended = ended;
         }
     }
 }

@@ -110,6 +110,10 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
                 _ => None,
             };
         }
+        // Until it has a group, the data files may be another server's.
+        if saved.roster.is_some() || file::server_files(&dir, &options.config).is_empty() {
+            file::make_private(&options);
+        }
         let options = Arc::new(options);
         let adapter = adapter::choose(&options);
         let place = adapter.place(&saved)?;

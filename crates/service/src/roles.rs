@@ -4,7 +4,7 @@ use crate::file::SENTINEL_DIR;
 
 use crate::{Options, hash, lock};
 use config::{Config, Directive, HostPort, Loaded, ReplicationMode};
-use group::wire::{Saved, sentinel_id};
+use group::wire::{Saved, login_name, sentinel_id};
 use runtime::{Handle, Instance, Signal};
 use server::Refusal;
 use server::data::Supervisor;
@@ -129,7 +129,8 @@ pub fn start_sentinel(
     config.dir = dir.as_os_str().as_encoded_bytes().into();
     // As on any sentinel. The users' rights guard this port.
     config.protected_mode = false;
-    let sentinel = Embedded { config, id: sentinel_id(saved.id), users, handler };
+    let proven_user = saved.needs_proofs().then(|| login_name(saved.id));
+    let sentinel = Embedded { config, id: sentinel_id(saved.id), users, handler, proven_user };
     server::sentinel::start_in_group(instance(options, dir)?, sentinel).map_err(explain)
 }
 
@@ -190,6 +191,7 @@ pub fn start_data(
         masters,
         cluster,
         staged,
+        needs_proofs: saved.needs_proofs(),
         has_backup: options.backup_to.is_some(),
         saves_at_shutdown: !options.has_save,
         has_signal_flags: options.has_signal_flags,
@@ -235,6 +237,9 @@ pub fn start_router(
     let Login { user, password } = crate::file::login(saved);
     (router.user, router.password) = (user, String::from_utf8(password).ok());
     router.port = options.port;
+    if saved.needs_proofs() {
+        router.proofs.require();
+    }
     configure(&mut router);
     router.local_node = data.map(|data| data.role().local_node());
     (router.threads, router.client_socket) =

@@ -5,7 +5,7 @@ use crate::ciphers;
 use crate::pem::Pem;
 use crate::policy::Purpose;
 use crate::tickets::Sessions;
-use crate::trust::{Clients, Names, Servers, Trusted};
+use crate::trust::{Clients, Servers, Trusted};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
@@ -97,8 +97,9 @@ pub struct ClientOptions {
     pub ciphersuites: String,
     /// A name is told to the server.
     pub with_name: bool,
-    /// The certificate must have the name that is connected to.
-    pub checks_name: bool,
+    /// Whether the certificate must have the name that is connected to. By default it must with the system's CAs, which vouch
+    /// for anybody's server.
+    pub checks_name: Option<bool>,
 }
 
 /// How connections of clients are taken.
@@ -196,8 +197,7 @@ impl Settings {
             [for_clients, for_servers].map(|own| Arc::new(SingleCertAndKey::from(own)));
         let server = server(options, &versions, &provider, for_clients, trusted.clone(), now)
             .map_err(mismatch)?;
-        let client =
-            client(&versions, &provider, Some(for_servers), Some(trusted), false, Names::Ignore)?;
+        let client = client(&versions, &provider, Some(for_servers), Some(trusted), false, false)?;
         let notes = ciphers::unknown(&options.ciphers, &options.ciphersuites)
             .into_iter()
             .map(|name| format!("The cipher '{name}' is not supported and is ignored."))
@@ -216,25 +216,11 @@ impl Settings {
 impl ClientSettings {
     /// Settings of a command line. The error is what redis-cli would say.
     pub fn new(options: &ClientOptions, files: &dyn Files) -> Result<ClientSettings, String> {
-        ClientSettings::reporting(options, files, |_| {})
-    }
-
-    /// The same. `report` gets the name of a server that the system's CAs have certified only for another, unless that is refused.
-    pub fn reporting(
-        options: &ClientOptions,
-        files: &dyn Files,
-        report: impl Fn(&str) + Send + Sync + 'static,
-    ) -> Result<ClientSettings, String> {
-        let names = match options {
-            _ if options.checks_name && options.insecure => {
-                return Err("--check-name does not go with --insecure".into());
-            }
-            _ if options.checks_name => Names::Refuse,
-            _ if options.cacert.is_empty() && options.cacertdir.is_empty() => {
-                Names::Report(Box::new(report))
-            }
-            _ => Names::Ignore,
-        };
+        if options.checks_name == Some(true) && options.insecure {
+            return Err("--check-name does not go with --insecure".into());
+        }
+        let trusts_system = options.cacert.is_empty() && options.cacertdir.is_empty();
+        let checks_name = options.checks_name.unwrap_or(trusts_system);
         let provider = ciphers::provider("", &options.ciphersuites)
             .map_err(|_| "Error while configuring ciphersuites")?;
         let suites = provider.cipher_suites;
@@ -246,7 +232,7 @@ impl ClientSettings {
         let versions = ciphers::versions("")?;
         let trusted = match options {
             _ if options.insecure => None,
-            _ if options.cacert.is_empty() && options.cacertdir.is_empty() => {
+            _ if trusts_system => {
                 let found =
                     options.system_trust.iter().find_map(|path| trusted(path, "", files).ok());
                 Some(found.map_or_else(|| Trusted::new(None, &[]), Ok)?)
@@ -266,7 +252,7 @@ impl ClientSettings {
             ),
             _ => return Err("Client cert and key must both be specified or skipped".into()),
         };
-        client(&versions, &provider, identity, trusted, options.with_name, names)
+        client(&versions, &provider, identity, trusted, options.with_name, checks_name)
     }
 }
 
@@ -310,14 +296,14 @@ fn client(
     identity: Option<Arc<SingleCertAndKey>>,
     trusted: Option<Trusted>,
     with_name: bool,
-    names: Names,
+    checks_name: bool,
 ) -> Result<ClientSettings, String> {
     let algorithms = provider.signature_verification_algorithms;
     let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(versions)
         .map_err(mismatch)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Servers { trusted, algorithms, names }));
+        .with_custom_certificate_verifier(Arc::new(Servers { trusted, algorithms, checks_name }));
     let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(identity),
         None => builder.with_no_client_auth(),

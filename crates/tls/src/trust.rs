@@ -216,26 +216,13 @@ fn parse(der: &[u8]) -> Result<Certificate, Refused> {
 /// How the error begins for a certificate that lacks the server's name.
 pub const WRONG_NAME: &str = "the certificate is not for";
 
-/// What becomes of a certificate for another name than the one that was connected to.
-pub(crate) enum Names {
-    Ignore,
-    /// It is accepted, and this gets the name.
-    Report(Box<dyn Fn(&str) + Send + Sync>),
-    Refuse,
-}
-
-impl std::fmt::Debug for Names {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        std::mem::discriminant(self).fmt(f)
-    }
-}
-
 /// How servers prove themselves to us.
 #[derive(Debug)]
 pub(crate) struct Servers {
     /// Nothing: any certificate will do.
     pub(crate) trusted: Option<Trusted>,
-    pub(crate) names: Names,
+    /// The certificate must have the name that was connected to.
+    pub(crate) checks_name: bool,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -254,12 +241,8 @@ impl ServerCertVerifier for Servers {
             EndEntityCert::try_from(end_entity)
                 .is_ok_and(|leaf| leaf.verify_is_valid_for_subject_name(name).is_ok())
         };
-        match &self.names {
-            Names::Report(report) if !has_name() => report(&name.to_str()),
-            Names::Refuse if !has_name() => {
-                return Err(Refused(format!("{WRONG_NAME} {}", name.to_str())).into());
-            }
-            _ => {}
+        if self.checks_name && !has_name() {
+            return Err(Refused(format!("{WRONG_NAME} {}", name.to_str())).into());
         }
         Ok(ServerCertVerified::assertion())
     }

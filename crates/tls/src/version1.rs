@@ -88,8 +88,7 @@ mod tests {
         let provider = Arc::new(default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let clients = Clients::new(trusted.clone(), true, provider).expect("a verifier");
-        let servers =
-            Servers { trusted: Some(trusted), algorithms, names: crate::trust::Names::Ignore };
+        let servers = Servers { trusted: Some(trusted), algorithms, checks_name: false };
         let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         let name = ServerName::try_from("any").expect("a name");
         let of_client = clients.verify_client_cert(&chain[0], &chain[1..], now).map(|_| ());

@@ -32,7 +32,7 @@ pub struct TlsArgs {
     /// Trust any certificate
     #[arg(long, requires = "tls")]
     insecure: bool,
-    /// Refuse a certificate for another host name
+    /// Check the host name with --cacert too
     #[arg(long, requires = "tls")]
     check_name: bool,
     /// The client certificate
@@ -55,17 +55,28 @@ pub struct TlsArgs {
 impl TlsArgs {
     /// Parses such options, and loads them.
     pub fn from_words(words: &[String]) -> Result<Option<Tls>, String> {
+        TlsArgs::parse(words)?.load()
+    }
+
+    /// Parses such options.
+    pub fn parse(words: &[String]) -> Result<TlsArgs, String> {
         let command = <TlsArgs as clap::Args>::augment_args(
             clap::Command::new("redoubt").no_binary_name(true),
         );
         let args = command
             .try_get_matches_from(words)
             .and_then(|it| <TlsArgs as clap::FromArgMatches>::from_arg_matches(&it));
-        args.map_err(|error| error.to_string())?.load()
+        args.map_err(|error| error.to_string())
     }
 
     /// Reads the certificates. `None` without `--tls`.
     pub fn load(self) -> Result<Option<Tls>, String> {
+        let checks_name = self.check_name.then_some(true);
+        self.load_checking(checks_name)
+    }
+
+    /// The same with a choice for [`tls::ClientOptions::checks_name`].
+    pub fn load_checking(self, checks_name: Option<bool>) -> Result<Option<Tls>, String> {
         if !self.tls {
             return Ok(None);
         }
@@ -74,15 +85,14 @@ impl TlsArgs {
             cacertdir: self.cacertdir.unwrap_or_default(),
             system_trust: system_trust(),
             insecure: self.insecure,
-            checks_name: self.check_name,
+            checks_name,
             cert: self.cert.unwrap_or_default(),
             key: self.key.unwrap_or_default(),
             ciphers: self.tls_ciphers.unwrap_or_default(),
             ciphersuites: self.tls_ciphersuites.unwrap_or_default(),
             with_name: self.sni.is_some(),
         };
-        let (settings, sni) =
-            (tls::ClientSettings::reporting(&options, &Disk, warn_of_name)?, self.sni);
+        let (settings, sni) = (tls::ClientSettings::new(&options, &Disk)?, self.sni);
         Ok(Some(Arc::new(move |host| {
             tls::Channel::connect(&settings, sni.as_deref().unwrap_or(host))
         })))
@@ -233,22 +243,6 @@ pub fn parse<T: clap::Parser>(args: impl IntoIterator<Item = OsString>) -> T {
         }
         error.exit()
     })
-}
-
-/// Says once that a certificate for another name was accepted.
-pub fn warn_of_name(name: &str) {
-    static WARNED: std::sync::Once = std::sync::Once::new();
-    WARNED.call_once(|| {
-        eprintln!(
-            "Warning: {} {name}, so the server may be an impostor. --check-name refuses it.",
-            tls::WRONG_NAME
-        )
-    });
-}
-
-/// Whether `SSL_CERT_FILE` replaces the system's bundle.
-pub fn has_named_trust() -> bool {
-    std::env::var("SSL_CERT_FILE").is_ok_and(|path| std::fs::File::open(path).is_ok())
 }
 
 /// The files in which the system may keep its trusted certificates.

@@ -208,8 +208,12 @@ impl Discovery {
                     self.set_failure(source, Some(failure));
                 }
                 if let Some(contact) = self.contacts.get_mut(&source) {
-                    let is_unusable = [Some(Failure::Untrusted), Some(Failure::other(WRONG_ID))]
-                        .contains(&contact.failure);
+                    let is_unusable = [
+                        Some(Failure::Untrusted),
+                        Some(Failure::Unproven),
+                        Some(Failure::other(WRONG_ID)),
+                    ]
+                    .contains(&contact.failure);
                     let pause_ms = if is_unusable { UNUSABLE_MS } else { 0 };
                     (contact.is_open, contact.since) = (false, Some(now + pause_ms));
                 }

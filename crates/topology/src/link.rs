@@ -8,7 +8,7 @@ use std::{fmt, io};
 use net::{Client, Stream};
 use resp::Value;
 
-use crate::{Address, Info, Instance, Resolve, text};
+use crate::{Address, Info, Instance, Proofs, Resolve, text};
 
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
@@ -28,6 +28,11 @@ impl Login {
     /// A login of the default user.
     pub fn password(password: impl Into<Vec<u8>>) -> Login {
         Login { user: None, password: password.into() }
+    }
+
+    /// The user's name.
+    pub fn user_name(&self) -> &[u8] {
+        self.user.as_deref().unwrap_or("default").as_bytes()
     }
 
     /// The AUTH command.
@@ -52,6 +57,8 @@ pub struct Options {
     pub timeout: Duration,
     /// The local address to connect from.
     pub source: Option<IpAddr>,
+    /// Whether a peer must prove that it knows a password before it gets it.
+    pub proofs: Proofs,
 }
 
 impl Default for Options {
@@ -64,6 +71,7 @@ impl Default for Options {
             tls: None,
             timeout,
             source: None,
+            proofs: Proofs::default(),
         }
     }
 }
@@ -84,7 +92,10 @@ impl Options {
     pub fn log_in(&self, address: &Address) -> io::Result<Client> {
         let (mut client, _) = self.connect(address)?;
         if let Some(login) = &self.login {
-            client.call_ok(&login.command())?;
+            let reply = self.authenticate(&mut client, login)?;
+            if let Value::Error(_) = reply {
+                return Err(io::Error::other(text(&reply)));
+            }
         }
         Ok(client)
     }
@@ -181,6 +192,8 @@ pub enum Failure {
     Denied(String),
     /// It asks for a login that its [`Trust`] does not allow.
     Untrusted,
+    /// It gives no proof, although every machine of the group does.
+    Unproven,
     /// Its protected mode keeps us out.
     Protected,
     /// It does not answer, or answers with another error.
@@ -241,6 +254,7 @@ Failure::Unreachable(cause) => cause.as_str(),
             Failure::Untrusted => {
                 "it asks for a login, but no trusted member names it; pass its address to allow that"
             }
+            Failure::Unproven => "it is no machine of the group, so it gets no login",
             Failure::Protected => "it is in protected mode",
         })
     }
@@ -283,14 +297,33 @@ pub struct Link {
     /// The address that was reached.
     pub peer: SocketAddr,
     refused: Vec<(String, Value)>,
+    /// The accepted login, until the member has told whether its group requires proofs.
+    unasked: Option<Login>,
+    /// The data nodes' login, if the member may have it.
+    data_login: Option<Login>,
 }
 
 impl Link {
     /// Connects, logs in, and finds out with INFO what the member is.
     pub fn open(member: &Member, options: &Options) -> Result<Link, Failure> {
-        Link::open_with(member, options, &["INFO", "server"], |reply| {
-            if Info::parse(&text(reply)).is_sentinel() { Kind::Sentinel } else { Kind::Node }
-        })
+        let mut is_redoubt = false;
+        let mut link = Link::open_with(member, options, &["INFO", "server"], |reply| {
+            let info = Info::parse(&text(reply));
+            is_redoubt = info.has("redoubt_version");
+            if info.is_sentinel() { Kind::Sentinel } else { Kind::Node }
+        })?;
+        if is_redoubt {
+            link.learn_about_proofs(&options.proofs)?;
+        }
+        Ok(link)
+    }
+
+    /// Asks whether the member's group requires proofs. Only a group that is being upgraded or moving in is asked again.
+    pub(crate) fn learn_about_proofs(&mut self, proofs: &Proofs) -> io::Result<()> {
+        if let Some(login) = self.unasked.take().filter(|_| !proofs.are_required()) {
+            self.unasked = proofs.ask(&mut self.client, &login)?.is_proven().then_some(login);
+        }
+        Ok(())
     }
 
     /// The same for a user who may lack INFO: `probe` is a command that the user must be able to run.
@@ -298,7 +331,7 @@ impl Link {
         member: &Member,
         options: &Options,
         probe: &[&str],
-        kind_of: impl Fn(&Value) -> Kind,
+        mut kind_of: impl FnMut(&Value) -> Kind,
     ) -> Result<Link, Failure> {
         let (mut client, peer) = options.connect(&member.address)?;
         // A server that refuses us may have closed already, and its reply says why.
@@ -312,10 +345,11 @@ impl Link {
         if needs_login && has_login && logins.is_empty() && member.trust != Trust::Full {
             return Err(Failure::Untrusted);
         }
+        let mut unasked = None;
         for login in logins {
-            reply = client.call(&login.command())?;
+            reply = options.authenticate(&mut client, &login)?;
             if !matches!(reply, Value::Error(_)) {
-                reply = client.call(probe)?;
+                (reply, unasked) = (client.call(probe)?, Some(login));
                 break;
             }
         }
@@ -324,12 +358,23 @@ impl Link {
             return Err(Failure::Denied(text(&reply)));
         }
         let kind = kind_of(&Failure::check(reply)?);
-        Ok(Link { client, kind, needs_login, peer, refused: Vec::new() })
+        let data_login = options.login.clone().filter(|_| member.trust == Trust::Full);
+        Ok(Link { client, kind, needs_login, peer, refused: Vec::new(), unasked, data_login })
     }
 
     /// Runs a command that must succeed.
     pub fn require(&mut self, words: &[&str]) -> Result<Value, Failure> {
         Failure::check(self.client.call(words)?)
+    }
+
+    /// Runs a command for which a sentinel without a password wants that of the data nodes. An error reply is a reply.
+    pub fn change_sentinel(&mut self, words: &[&str]) -> Result<Value, Failure> {
+        let reply = self.client.call(words)?;
+        let Some(login) = self.data_login.take_if(|_| reply.is_error("DENIED")) else {
+            return Ok(reply);
+        };
+        self.client.call(&Login::password(login.password).command())?;
+        Ok(self.client.call(words)?)
     }
 
     /// Sends the commands at once, and returns a reply for each. An error reply is a reply.

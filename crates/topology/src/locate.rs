@@ -44,6 +44,9 @@ pub fn from_directory(dir: &Path) -> Result<(Vec<Address>, Options), String> {
         tls: TlsArgs::from_words(&saved.local.tls_args)?,
         ..Options::default()
     };
+    if roster.needs_proofs {
+        options.proofs.require();
+    }
     Ok((roster.active().map(address).collect(), options))
 }
 

@@ -39,8 +39,21 @@ pub fn survey<T: Send>(
     options: &Options,
     inspect: impl Fn(&mut Link, &Report) -> Result<T, Failure> + Sync,
 ) -> Vec<Found<T>> {
+    // What one seed says of its group must not decide whether another gets a login.
+    let (named, before) = (
+        Vec::from_iter(seeds.iter().flat_map(|it| it.address.expand())),
+        options.proofs.detached(),
+    );
     let ask = |member: &Member| {
-        let mut link = Link::open(member, options)?;
+        let proofs = if named.contains(&member.address) {
+            before.detached()
+        } else {
+            options.proofs.clone()
+        };
+        let mut link = Link::open(member, &Options { proofs: proofs.clone(), ..options.clone() })?;
+        if proofs.are_required() {
+            options.proofs.require();
+        }
         let report = Report::collect(&mut link, &[])?;
         inspect(&mut link, &report).map(|extra| (report, extra))
     };

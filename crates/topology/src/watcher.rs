@@ -191,6 +191,9 @@ impl Watcher {
         loop {
             let (master, claim) = current_master(&mut link.client, name)?;
             if listed_at.is_none_or(|at| at.elapsed() >= LIST_PERIOD) {
+                if master.has("node-id") {
+                    link.learn_about_proofs(&self.options.proofs)?;
+                }
                 replicas = Instance::list(&link.optional(&["SENTINEL", "REPLICAS", name])?);
                 peers = Instance::list(&link.optional(&["SENTINEL", "SENTINELS", name])?);
                 peers.retain(|peer| peer.number("last-hello-message") < Some(HELLO_MS_MAX));
@@ -239,6 +242,7 @@ impl Watcher {
 
     fn follow_node(self: &Arc<Self>, mut link: Link) -> Result<(), Failure> {
         loop {
+            link.learn_about_proofs(&self.options.proofs)?;
             let mut nodes = cluster_nodes(&mut link)?;
             nodes.retain(|node| node.is_member() && !node.host.is_empty());
             if nodes.iter().all(|node| node.slots.is_empty()) {

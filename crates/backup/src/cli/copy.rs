@@ -83,7 +83,6 @@ struct SourceTls {
 impl SourceTls {
     fn load(self, is_tls: bool, host: &str) -> Result<Option<topology::Tls>> {
         let checks_name = self.from_check_name.map(|it| it == "yes");
-        let checks_name = checks_name.unwrap_or(self.from_ca_cert_file.is_none());
         let files = [
             ("--cacert", self.from_ca_cert_file),
             ("--cert", self.from_cert_file),
@@ -97,8 +96,9 @@ impl SourceTls {
             return Ok(None);
         }
         words.extend(["--tls".into(), format!("--sni={host}")]);
-        words.extend(checks_name.then(|| "--check-name".into()));
-        TlsArgs::from_words(&words).map_err(|why| anyhow!(why))
+        TlsArgs::parse(&words)
+            .and_then(|it| it.load_checking(checks_name))
+            .map_err(|why| anyhow!(why))
     }
 }
 

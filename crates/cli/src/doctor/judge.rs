@@ -61,6 +61,10 @@ fn reachability(group: &Group, found: &mut Found) {
             Some(why @ Failure::Untrusted) => {
                 found.add(Grade::Risk, format!("The {kind} at {addr} was not checked: {why}."))
             }
+            Some(why @ Failure::Unproven) => found.add(
+                Grade::Risk,
+                format!("The {kind} at {addr} was not checked: {why}. Pass its address to allow that."),
+            ),
             Some(Failure::Protected) => found.add(
                 Grade::Broken,
                 format!(

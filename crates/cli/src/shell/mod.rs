@@ -71,7 +71,7 @@ prompt with history.
   --cacert FILE      trust these certificates; --cacertdir: those in a directory (default: those that
                      this system trusts)
   --insecure         trust any certificate
-  --check-name       refuse a certificate for another host name
+  --check-name       check the host name with --cacert too
   --cert FILE        client certificate; --key FILE: its key
   --sni HOST         server name for SNI
   --tls-ciphers LIST, --tls-ciphersuites LIST

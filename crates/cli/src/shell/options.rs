@@ -253,7 +253,7 @@ fn flag(options: &mut Options, name: &str) -> bool {
         "--replica" | "--slave" => options.mode = Some(Mode::Replica),
         "--no-auth-warning" => options.no_auth_warning = true,
         "--tls" => options.tls = true,
-        "--check-name" => options.tls_options.checks_name = true,
+        "--check-name" => options.tls_options.checks_name = Some(true),
         "--insecure" => options.tls_options.insecure = true,
         _ => return false,
     }

@@ -47,7 +47,7 @@ fn settings(options: ClientOptions) -> Result<ClientSettings, String> {
     {
         return Ok(settings.clone());
     }
-    let settings = ClientSettings::reporting(&options, &Disk, topology::args::warn_of_name)?;
+    let settings = ClientSettings::new(&options, &Disk)?;
     *last = Some((options, settings.clone()));
     Ok(settings)
 }

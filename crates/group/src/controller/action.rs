@@ -87,6 +87,8 @@ pub struct Publication {
     pub is_isolated: bool,
     /// The addresses that may get the group's password.
     pub gets_password: Vec<Address>,
+    /// See [`Formation::allows_plain_logins`](crate::formation::Formation::allows_plain_logins).
+    pub allows_plain_logins: bool,
 }
 
 /// The level of a log line.

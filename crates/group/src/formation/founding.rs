@@ -133,7 +133,7 @@ impl Formation {
                     Some(Contact { answer: Some(Answer::Refused), .. }) => {
                         reasons.push("it refuses this machine's password, so one of the two has a wrong password".into())
                     }
-                    Some(Contact { answer: Some(Answer::Failed(why)), .. }) => reasons.push(why.clone()),
+                    Some(Contact { answer: Some(Answer::Failed(why) | Answer::Unproven(why)), .. }) => reasons.push(why.clone()),
                     _ => reasons.push("no answer".into()),
                 }
             }

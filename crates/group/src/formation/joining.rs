@@ -171,7 +171,10 @@ impl Formation {
                         stdx::printable(&names.join(", "))
                     ));
                 }
-                Answer::Sentinel(_) | Answer::OlderRelease | Answer::Failed(_) => {}
+                Answer::Sentinel(_)
+                | Answer::OlderRelease
+                | Answer::Failed(_)
+                | Answer::Unproven(_) => {}
             }
             others += 1;
         }

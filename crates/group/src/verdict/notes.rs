@@ -49,7 +49,9 @@ fn out_of_memory(master: &Card) -> Option<Finding> {
 
 fn remarks(card: &Card) -> impl Iterator<Item = Finding> {
     card.remarks.iter().cloned().map(|Remark { code, text }| match code {
-        Code::UnreadSource | Code::ExpectOne => Finding::failure(code, &text).about(&card.me),
+        Code::UnreadSource | Code::ExpectOne | Code::IgnoredPassword => {
+            Finding::failure(code, &text).about(&card.me)
+        }
         Code::NoPassword => Finding::note(code, &text),
         _ => Finding {
             machine: Some(card.me.id),

@@ -47,6 +47,7 @@ impl Group {
                 data_port: 6380,
                 sentinel_port: 26379,
                 has_module_types: true,
+                gives_proofs: true,
                 ..Machine::default()
             };
             (id, Card { me, health, ..Card::default() })

@@ -2,7 +2,7 @@
 
 use super::{
     CardConstants, Code, Found, Health, Holding, Id, Loss, Machine, Order, Progress,
-    RECORD_SETTINGS, Roster, Rotation, Sharding, Verification, is_hash, is_login_name,
+    RECORD_SETTINGS, Roster, Rotation, Sharding, Verification, is_hash, is_login_name, login_name,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,13 +167,24 @@ impl Card {
 
     /// Refuses a request that this machine must not take from `user`. The error is the reply.
     pub fn admits(&self, user: &[u8], request: &Request) -> Result<(), String> {
+        let mut replaced = self.roster.iter().flat_map(Roster::replaced_machines);
+        let replaced = replaced.find(|it| login_name(it.id).as_bytes() == user).map(|it| it.id);
+        let caller = if let Request::Exchange(asker) = request { Some(asker.me.id) } else { None };
         match request {
+            _ if replaced.is_some() && replaced != caller => Err(
+                "NOPERM That machine was replaced, so its login serves only to rejoin.".into(),
+            ),
             Request::Status => Ok(()),
             _ if self.doubts_logins && !is_login_name(user) => {
                 Err(format!("TRYAGAIN {LOGIN_IN_DOUBT}"))
             }
             Request::Exchange(asker) if !asker.me.has_module_types => {
                 Err(format!("ERR The calling machine {OLDER_RELEASE}."))
+            }
+            Request::Exchange(asker)
+                if !asker.me.gives_proofs && self.roster.as_ref().is_some_and(|it| it.needs_proofs) =>
+            {
+                Err("ERR Every machine of this group has been upgraded, so the calling machine must be upgraded too.".into())
             }
             _ => Ok(()),
         }

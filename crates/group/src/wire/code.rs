@@ -44,6 +44,7 @@ stdx::word_enum! {
         SourceReset = "source-reset",
         UnreadSource = "unread-source",
         ExpectOne = "expect-one",
+        IgnoredPassword = "ignored-password",
         Options = "options",
         OldPassword = "old-password",
         OldSecret = "old-secret",

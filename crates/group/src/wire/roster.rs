@@ -48,6 +48,9 @@ pub struct Machine {
     /// Its last process ran 0.5.0 or later.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_module_types: bool,
+    /// Its last process could prove that it knows a password, which 0.5.0 cannot.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub gives_proofs: bool,
     /// Empty until it knows its address.
     pub host: String,
     /// The router's port.
@@ -145,6 +148,9 @@ pub struct Roster {
     pub is_established: bool,
     /// The group is moving in, and may still have servers that know nothing of the members' logins.
     pub has_guests: bool,
+    /// Every server of the group has given proofs. From then on, only a peer that proves a password gets it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_proofs: bool,
     /// Present if it has moved in.
     pub inherited: Option<Inherited>,
     /// The overlap that ends first, or else the latest change of a password.
@@ -178,6 +184,11 @@ impl Roster {
     /// The machines that the group counts on.
     pub fn active(&self) -> impl Iterator<Item = &Machine> {
         self.machines.values().filter(|machine| !self.is_replaced(machine))
+    }
+
+    /// The machines that may still return.
+    pub fn replaced_machines(&self) -> impl Iterator<Item = &Machine> {
+        self.machines.values().filter(|machine| self.is_replaced(machine))
     }
 
     /// The removed machines, with the addresses that are still known.
@@ -287,6 +298,9 @@ impl Roster {
             if self.machines.get(&machine.id).is_none_or(|own| rank(own) < rank(machine)) {
                 self.machines.insert(machine.id, machine.clone());
             }
+            // A machine of 0.5.0 passes an entry on without this field.
+            let same = self.machines.get_mut(&machine.id).filter(|own| rank(own) == rank(machine));
+            same.into_iter().for_each(|own| own.gives_proofs |= machine.gives_proofs);
         }
         for (id, serial) in &other.replaced {
             let own = self.replaced.entry(*id).or_insert(*serial);
@@ -299,6 +313,7 @@ impl Roster {
         }
         self.is_established |= other.is_established;
         self.has_guests &= other.has_guests;
+        self.needs_proofs |= other.needs_proofs;
         if let Some((ours, theirs)) = self.sharding.as_mut().zip(other.sharding.as_ref()) {
             ours.merge(theirs);
         }
@@ -323,7 +338,7 @@ impl Roster {
 
     pub(crate) fn replace(&mut self, absent: &Machine) {
         self.replaced.insert(absent.id, absent.serial);
-        let replaced = || self.machines.values().filter(|machine| self.is_replaced(machine));
+        let replaced = || self.replaced_machines();
         let oldest = replaced().filter(|it| it.id != absent.id).min_by_key(|it| it.started);
         let most = if self.sharding.is_some() { SHARDED_MACHINES_MAX } else { REPLACED_MAX };
         if let Some(id) = oldest.filter(|_| replaced().count() > most).map(|it| it.id) {

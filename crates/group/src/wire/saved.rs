@@ -45,6 +45,9 @@ pub struct Saved {
     /// See [`SourceNotes`].
     #[serde(skip_serializing_if = "SourceNotes::is_empty")]
     pub source: SourceNotes,
+    /// The hash of the last `REDOUBT_PASSWORD` of this machine that was valid. Another, invalid one was meant to change the password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub valid_password: Option<String>,
     /// How a tool on this machine connects.
     pub local: Local,
 }
@@ -94,6 +97,11 @@ pub struct Local {
 }
 
 impl Saved {
+    /// See [`Roster::needs_proofs`].
+    pub fn needs_proofs(&self) -> bool {
+        self.roster.as_ref().is_some_and(|roster| roster.needs_proofs)
+    }
+
     /// For a machine that starts for the first time.
     pub fn new(id: Id, secret: String) -> Saved {
         Saved { format: FORMAT, id, secret, ..Saved::default() }

@@ -98,6 +98,18 @@ impl Node {
         }
     }
 
+    /// Closes the connections that have logged in as this user with one of these passwords, unless the user still has it.
+    pub fn end_logins(&self, name: &[u8], hashes: &[String]) {
+        let users = lock(&self.access.users);
+        let Some(rules) = users.get(name).map(|cell| cell.rules()) else { return };
+        let has_ended = |hash: &String| hashes.contains(hash) && !rules.passwords().contains(hash);
+        for client in self.connections_of(name) {
+            if lock(&client.names).password_hash.as_ref().is_some_and(has_ended) {
+                self.kill_client(&client);
+            }
+        }
+    }
+
     fn new_member(&self, name: &str, hash: &str) -> Option<Arc<UserCell>> {
         let mut user = User::everybody(self.catalog());
         user.apply(format!("#{hash}").as_bytes(), self.catalog()).ok()?;
@@ -187,6 +199,20 @@ mod tests {
         assert_eq!([&old, &new].map(|it| it.info.killed.load(Relaxed)), [true, false]);
         assert!(kit.line("auth __member-1 old").starts_with("-WRONGPASS"));
         assert_eq!(kit.line_of(&mut new, "ping"), "+PONG");
+    }
+
+    #[test]
+    fn only_the_connections_of_a_removed_password_end_with_its_overlap() {
+        let mut kit = Kit::default();
+        assert_eq!(kit.line("acl setuser app on >old >kept >other +@all"), "+OK");
+        let sessions = ["old", "kept", "other"].map(|password| {
+            let mut session = kit.connect();
+            assert_eq!(kit.line_of(&mut session, &format!("auth app {password}")), "+OK");
+            session
+        });
+        assert_eq!(kit.line("acl setuser app <old <other"), "+OK");
+        kit.node.end_logins(b"app", &[acl::hash(b"old"), acl::hash(b"kept")]);
+        assert_eq!(sessions.map(|it| it.info.killed.load(Relaxed)), [true, false, false]);
     }
 
     #[test]

@@ -149,7 +149,9 @@ pub const AUTH: Command<NodeFn> = Command::new(
 fn auth(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let (user, password) = match args.len() {
         2 => {
-            if cx.node.access.default_user().rules().needs_no_password() {
+            if cx.node.access.default_user().rules().needs_no_password()
+                && !cx.node.guards_password(args.at(1))
+            {
                 return Err(CommandError::new(
                     "ERR AUTH <password> called without any password configured for the default user. \
                      Are you sure your configuration is correct?",
@@ -215,6 +217,12 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             crate::replay::counts::note_arrival(cx.node, cx.session);
             // See `topology::ROUTER_HELLO`.
             at += 1 + usize::from(more >= 1 && args.is(at + 1, "router"));
+        } else if args.is(at, "prove") && more == 3 {
+            let challenge = [1, 2, 3].map(|word| args.at(at + word));
+            let proof = cx.node.prove(challenge, cx.session.info.laddr.parse().ok())?;
+            cx.session.proof_bytes = (proof.len() + "+\r\n".len()) as u64;
+            cx.reply.simple(&proof);
+            return Ok(After::Done);
         } else if args.is(at, "expect") && more == 1 {
             cx.node.confirm_identity(args.at(at + 1))?;
             cx.reply.ok();

@@ -43,6 +43,11 @@ impl Node {
         if let Some(error) = self.refuse_user(worker, session, command, args) {
             return Admission::Refuse(error);
         }
+        if flags.contains(Flags::ADMIN)
+            && let Some(error) = self.refuse_on_open_sentinel(session, spec.name)
+        {
+            return Admission::Refuse(error);
+        }
         if (flags.contains(Flags::ADMIN) || (spec.name == "ping" && args.len() == 2))
             && let Some(admission) = self.admit_from_sentinel(worker, session, spec.name, args)
         {

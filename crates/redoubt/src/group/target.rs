@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use topology::args::TlsArgs;
 use topology::locate::{SENTINEL_PORT, past_routers};
-use topology::{Address, Login, Options, Resolve};
+use topology::{Address, Login, Options, Proofs, Resolve};
 
 /// The machines to ask first, and how.
 pub fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
@@ -37,8 +37,11 @@ pub fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
     let password = password.map(|password| Login { user, password: password.into() });
     let (mut login, mut dir) = (password.clone(), None);
     let mut hosts = target.host.clone();
-    let mut seeds = Vec::new();
+    let (mut seeds, proofs) = (Vec::new(), Proofs::default());
     if let Some(saved) = saved {
+        if saved.needs_proofs() {
+            proofs.require();
+        }
         seeds.push(Address::new(&saved.local.host, saved.local.port));
         // A machine has its login once it has a group. The others know it too, in case this one is down.
         if let Some(roster) = &saved.roster {
@@ -57,6 +60,7 @@ pub fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
     let options = Options {
         tls: TlsArgs::from_words(&tls_args)?,
         timeout: Duration::from_secs(2),
+        proofs,
         ..Options::default()
     };
     let given = hosts.iter().map(|host| parse_address(host)).collect::<Result<_, _>>()?;

@@ -12,6 +12,8 @@ use tls::{Channel, ClientAuth};
 pub struct Credentials {
     /// For discovery and trunks. It is never sent on a client's link.
     pub login: Option<topology::Login>,
+    /// Whether a node must prove that it knows this login before it gets any.
+    pub proofs: topology::Proofs,
     pub tls: Arc<Tls>,
     is_upstream_tls: bool,
     /// A server that it leads to has TLS settings of its own.
@@ -28,6 +30,7 @@ impl Credentials {
         load_tls(&tls, options).transpose()?;
         Ok(Credentials {
             login,
+            proofs: options.proofs.clone(),
             tls,
             is_upstream_tls: options.tls_upstream,
             steering: Arc::default(),
@@ -64,7 +67,7 @@ fn load_tls(tls: &Tls, options: &Options) -> Option<Result<(), String>> {
     }
     if !(serves || options.tls_upstream && options.tls_cert_file.is_some()) {
         let client = tls::ClientOptions { cacert, cert, key, ..Default::default() };
-        return options.tls_upstream.then(|| tls.load_client(&client, |_| {}));
+        return options.tls_upstream.then(|| tls.load_client(&client));
     }
     let password = options.tls_key_password.clone().unwrap_or_default().into_bytes();
     let server = tls::ServerOptions {

@@ -27,6 +27,7 @@ pub fn start(
     let tls: Tls = Arc::new(move |host| credentials.tls.connect(host));
     let connection = topology::Options {
         login: credentials.login,
+        proofs: credentials.proofs,
         is_strict: true,
         tls: options.tls_upstream.then_some(tls),
         timeout: TIMEOUT,

@@ -56,6 +56,9 @@ impl Endpoint {
         let unavailable = || Denial::Unavailable("No master could check the login.".into());
         let connect = |master: std::net::SocketAddr| {
             let (mut client, _) = options.connect(&master.into()).ok()?;
+            if let Some(own) = options.login.as_ref().filter(|_| options.proofs.are_required()) {
+                options.proofs.ask(&mut client, own).ok().filter(proof::Verdict::is_proven)?;
+            }
             let ids = topology.ids(master).collect::<Vec<_>>().join(",");
             let reply = client.call(&["HELLO", "2", "EXPECT", &ids]).ok()?;
             (ids.is_empty() || !reply.is_error("WRONGNODE")).then_some(client)

@@ -194,7 +194,7 @@ impl Checker {
                 }
                 let mut reply = client.call(&claim)?;
                 if let Some(login) = options.login.as_ref().filter(|_| is_denial(&reply)) {
-                    reply = client.call(&login.command())?;
+                    reply = options.authenticate(&mut client, login)?;
                     if !matches!(reply, Value::Error(_)) {
                         reply = client.call(&claim)?;
                     }

@@ -167,6 +167,11 @@ impl Router {
         self.discovery.set_login(login);
     }
 
+    /// Whether nodes and sentinels must prove that they know that login.
+    pub fn proofs(&self) -> &topology::Proofs {
+        &self.credentials.proofs
+    }
+
     /// Its probes and metrics.
     pub fn endpoint(&self) -> Arc<dyn web::endpoint::Source> {
         self.endpoint.clone()

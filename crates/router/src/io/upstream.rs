@@ -3,6 +3,8 @@
 //! The first link to a node starts a trunk, and its handshake shows which way applies. Until then links wait on channels that take no
 //! data. If another way applies, they fail with [`REROUTE`], and their clients connect again without their sessions noticing.
 //!
+//! If the group requires [`proof`]s, the handshake begins with one. A node that gives none is unreachable, so it gets no client's login.
+//!
 //! Silence does not tell a dead trunk from a slow node. So a silent trunk is given up only once its node has answered on another.
 
 use super::credentials::Credentials;
@@ -15,6 +17,7 @@ use crate::session::Context;
 use os::mio::event::Event;
 use os::mio::net::TcpStream;
 use os::mio::{Registry, Token};
+use proof::Challenge;
 use runtime::channel::handshake::{VERSION, Welcome};
 use runtime::channel::{Channel, RouterId, SCRATCH_BYTES, Selector, Trunk};
 use slab::Slab;
@@ -52,6 +55,8 @@ enum Shortcut {
 
 struct Handshake {
     socket: Socket,
+    /// The challenge that has not been answered yet, and the request that follows a proof.
+    challenge: Option<(Challenge, Vec<u8>)>,
     request: Buffer,
     reply: Buffer,
 }
@@ -106,7 +111,7 @@ fn ids(cx: &Context, node: SocketAddr) -> String {
 }
 
 fn words(login: &Login) -> (&[u8], &[u8]) {
-    (login.user.as_deref().unwrap_or("default").as_bytes(), &login.password)
+    (login.user_name(), &login.password)
 }
 
 impl Upstream {
@@ -210,6 +215,13 @@ impl Upstream {
         Socket::new(super::socket::secure(tcp, self.credentials.channel_to(node)?), registry, token)
     }
 
+    fn challenge(&self, node: SocketAddr) -> Option<Challenge> {
+        let login = self.controls.login().filter(|_| self.credentials.proofs.are_required())?;
+        let mut seed = [0; 32];
+        os::sys::fill_random(&mut seed);
+        Some(Challenge::new(login.user_name(), &login.password, node, &seed))
+    }
+
     fn trunk_to(
         &mut self,
         cx: &Context,
@@ -229,12 +241,21 @@ impl Upstream {
                     self.options.heartbeat_timeout.unwrap_or(crate::HEARTBEAT_MS).to_string(),
                     Buffer::default(),
                 );
-                request.extend(&frame::command(["ROUTER", "CHANNELS", VERSION, &timeout_ms, &ids]));
+                let channels = frame::command(["ROUTER", "CHANNELS", VERSION, &timeout_ms, &ids]);
+                let challenge = self.challenge(node).map(|it| (it, channels.clone()));
+                request.extend(
+                    &challenge.as_ref().map_or(channels, |it| frame::command(it.0.command())),
+                );
                 self.trunks.insert(Outbound {
                     node,
                     ids,
                     trunk: Trunk::for_router(&self.selector),
-                    handshake: Some(Handshake { socket, request, reply: Buffer::default() }),
+                    handshake: Some(Handshake {
+                        socket,
+                        challenge,
+                        request,
+                        reply: Buffer::default(),
+                    }),
                     login: None,
                     is_introduced: false,
                     owes_report: false,
@@ -417,6 +438,17 @@ impl Handshake {
     fn advance(&mut self, scratch: &mut [u8]) -> io::Result<bool> {
         while self.socket.is_readable {
             self.socket.read(&mut self.reply, scratch, REPLY_BYTES_MAX)?;
+            if let Some(end) = self.reply.iter().position(|byte| *byte == b'\n')
+                && let Some((challenge, request)) = self.challenge.take()
+            {
+                let line = self.reply[..end].trim_ascii_end();
+                let verdict = challenge.check(line.get(1..).unwrap_or_default());
+                if !verdict.is_proven() {
+                    return Err(io::Error::other(verdict.to_string()));
+                }
+                self.reply.consume(end + 1);
+                self.request.extend(&request);
+            }
             if self.reply.contains(&b'\n') || self.reply.len() > REPLY_BYTES_MAX {
                 return Ok(true);
             }

@@ -351,6 +351,11 @@ impl Sentinel {
         self.c.hides_password = true;
     }
 
+    /// The `auth-pass` of each master that has one.
+    pub fn data_passwords(&self) -> impl Iterator<Item = &String> {
+        self.masters.values().filter_map(|m| m.auth_pass.as_ref())
+    }
+
     /// Tells the value of `loglevel` at start.
     pub fn set_log_level(&mut self, level: &str) {
         self.c.log_level = log_level(level).unwrap_or(self.c.log_level);

@@ -177,9 +177,9 @@ impl Driver {
             Input::Accepted { conn, .. } => logins.opened(node.now().mono(), conn.0),
             Input::Connected { conn } => {
                 logins.opened(node.now().mono(), conn.0);
-                self.links.send(conn.0, &logins.greeting());
+                self.links.send(conn.0, &logins.opening(conn.0));
             }
-            Input::Closed { conn } => logins.closed(conn.0),
+            Input::Closed { conn } | Input::ConnectFailed { conn, .. } => logins.closed(conn.0),
             Input::Received { conn, bytes } => {
                 let bytes = match logins.receive(conn.0, bytes) {
                     Received::Admitted(bytes) if conn.0 % 2 == 1 => {
@@ -187,6 +187,20 @@ impl Driver {
                         bytes
                     }
                     Received::Admitted(bytes) | Received::Messages(bytes) => bytes,
+                    Received::Challenged(words) => {
+                        let words = Vec::from_iter(words.split(|byte| *byte == b' ')).try_into();
+                        match words.ok().and_then(|words| node.prove(words, None).ok()) {
+                            Some(answer) => {
+                                self.send(node, conn.0, format!("{answer}\n").as_bytes())
+                            }
+                            None => self.turn_away(node, conn.0),
+                        }
+                        return None;
+                    }
+                    Received::Proven(bytes) => {
+                        self.send(node, conn.0, &bytes);
+                        return None;
+                    }
                     Received::Incomplete => return None,
                     Received::Refused => {
                         self.turn_away(node, conn.0);
@@ -331,6 +345,7 @@ impl Driver {
     fn act(&mut self, node: &Node, output: Output) {
         match output {
             Output::Connect { conn, addr } => {
+                self.logins.iter_mut().for_each(|logins| logins.dialling(conn.0, addr));
                 let source = crate::io::migrate::source_address(&self.shared);
                 let opened = source.map_err(|_| ConnectError::Unreachable).and_then(|source| {
                     self.links.connect(self.poll.registry(), conn.0, addr, source)
@@ -367,10 +382,12 @@ impl Driver {
     }
 
     fn send(&mut self, node: &Node, conn: u64, bytes: &[u8]) {
-        if self.links.send(conn, bytes) {
+        let is_held = self.logins.as_mut().is_some_and(|logins| logins.holds(conn, bytes));
+        if !is_held && self.links.send(conn, bytes) {
             self.happened.push_back(Happened::Look(conn));
         }
-        let waiting = self.links.waiting_on(conn);
+        let held = self.logins.as_ref().map_or(0, |logins| logins.held_bytes(conn));
+        let waiting = self.links.waiting_on(conn) + held;
         let allowed = node.allowance(node::Buffer::Replica, waiting as u64);
         let limit = match node.settings().config.cluster_link_sendbuf_limit {
             0 => allowed,

@@ -150,7 +150,8 @@ impl<'a> Link<'a> {
     fn log_in(&mut self) -> Result<(), String> {
         let config = &self.shared.node.shared_settings().config;
         let Some(words) = config.login() else { return Ok(()) };
-        match self.connection.call(&words).map_err(link_failure)? {
+        let reply = crate::io::peers::offer_login(self.node(), &mut self.connection, &words);
+        match reply.map_err(link_failure)? {
             Value::Error(text) => Err(format!(
                 "authentication at the source failed: {}",
                 String::from_utf8_lossy(&text)

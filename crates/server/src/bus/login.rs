@@ -2,13 +2,18 @@
 //!
 //! Each side's first line is its member's login. The side that dialled goes first, and may send messages right after it. The other side
 //! sends nothing until it has accepted that line. The cluster machine sees no byte of a side before then.
+//!
+//! If the group requires [`proof`]s, the side that dialled begins with `PROVE` and a challenge. Its login and messages wait for the answer.
 
+use proof::Challenge;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use stdx::MonoMs;
 
 const PREFIX: &[u8] = b"LOGIN ";
-const LINE_BYTES_MAX: usize = 256;
+const PROVE: &[u8] = b"PROVE ";
+const LINE_BYTES_MAX: usize = 512;
 /// How long a connection may take to log in, and how many may be doing so.
 const LOGIN_MS: u64 = 5000;
 const WAITING_MAX: usize = 256;
@@ -17,6 +22,8 @@ const WAITING_MAX: usize = 256;
 pub trait Members: Send + Sync {
     /// This one's login, without a line end.
     fn own_login(&self) -> Vec<u8>;
+    /// The challenge for a peer at this address, if the group requires proofs.
+    fn challenge(&self, dialled: SocketAddr) -> Option<Challenge>;
     /// Whether this is a member's.
     fn admits(&self, login: &[u8]) -> bool;
     /// Changes whenever a login may have been revoked.
@@ -30,6 +37,10 @@ pub enum Received<'a> {
     Messages(&'a [u8]),
     /// The end of a member's login, and the messages after it.
     Admitted(&'a [u8]),
+    /// A challenge to answer. Its words are separated by blanks.
+    Challenged(Vec<u8>),
+    /// The peer's proof, and what to send it now.
+    Proven(Vec<u8>),
     /// A part of a login.
     Incomplete,
     /// The connection must close.
@@ -43,6 +54,8 @@ pub struct Logins {
     /// Each connection's deadline, and its line so far.
     waiting: BTreeMap<u64, (MonoMs, Vec<u8>)>,
     admitted: BTreeMap<u64, Vec<u8>>,
+    /// The connections that await a proof, each with the messages that it holds back.
+    challenges: BTreeMap<u64, (Challenge, Vec<u8>)>,
 }
 
 impl Logins {
@@ -53,6 +66,7 @@ impl Logins {
             members,
             waiting: BTreeMap::new(),
             admitted: BTreeMap::new(),
+            challenges: BTreeMap::new(),
         }
     }
 
@@ -66,8 +80,32 @@ impl Logins {
         self.waiting.insert(conn, (now + LOGIN_MS, Vec::new()));
     }
 
+    /// This side dials an address.
+    pub fn dialling(&mut self, conn: u64, addr: SocketAddr) {
+        self.challenges.extend(self.members.challenge(addr).map(|it| (conn, (it, Vec::new()))));
+    }
+
+    /// The first line of the side that dialled.
+    pub fn opening(&self, conn: u64) -> Vec<u8> {
+        match self.challenges.get(&conn) {
+            Some((challenge, _)) => [PROVE, &challenge.arguments().join(&b' '), b"\n"].concat(),
+            None => self.greeting(),
+        }
+    }
+
+    /// Holds messages back while the connection awaits a proof. False if they may be sent.
+    pub fn holds(&mut self, conn: u64, bytes: &[u8]) -> bool {
+        self.challenges.get_mut(&conn).map(|(_, held)| held.extend(bytes)).is_some()
+    }
+
+    /// How many bytes it holds.
+    pub fn held_bytes(&self, conn: u64) -> usize {
+        self.challenges.get(&conn).map_or(0, |(_, held)| held.len())
+    }
+
     /// A connection has ended.
     pub fn closed(&mut self, conn: u64) {
+        self.challenges.remove(&conn);
         self.waiting.remove(&conn);
         self.admitted.remove(&conn);
     }
@@ -82,18 +120,28 @@ impl Logins {
         };
         let end = bytes.iter().position(|byte| *byte == b'\n');
         line.extend(&bytes[..end.unwrap_or(bytes.len())]);
-        match (end, line.strip_prefix(PREFIX)) {
-            _ if line.len() > LINE_BYTES_MAX => Received::Refused,
-            (None, _) => {
-                self.waiting.insert(conn, (deadline, line));
-                Received::Incomplete
-            }
-            (Some(end), Some(login)) if self.members.admits(login) => {
-                self.admitted.insert(conn, login.to_vec());
-                Received::Admitted(&bytes[end + 1..])
-            }
-            _ => Received::Refused,
+        if line.len() > LINE_BYTES_MAX {
+            return Received::Refused;
         }
+        let Some(rest) = end.map(|end| &bytes[end + 1..]) else {
+            self.waiting.insert(conn, (deadline, line));
+            return Received::Incomplete;
+        };
+        let step = match (self.challenges.remove(&conn), line.strip_prefix(PREFIX)) {
+            (Some((challenge, held)), _) => challenge
+                .check(&line)
+                .is_proven()
+                .then(|| Received::Proven([self.greeting(), held].concat())),
+            (None, Some(login)) if self.members.admits(login) => {
+                self.admitted.insert(conn, login.to_vec());
+                return Received::Admitted(rest);
+            }
+            (None, _) => line.strip_prefix(PROVE).map(|words| Received::Challenged(words.into())),
+        };
+        // Neither side says more before it has the other's next line.
+        let Some(step) = step.filter(|_| rest.is_empty()) else { return Received::Refused };
+        self.waiting.insert(conn, (deadline, Vec::new()));
+        step
     }
 
     /// The connections that must close: the late ones, the oldest of too many, and those whose login was revoked.
@@ -125,12 +173,36 @@ mod tests {
             format!("member {}", self.version()).into()
         }
 
+        fn challenge(&self, dialled: SocketAddr) -> Option<Challenge> {
+            Some(Challenge::new(b"member", self.version().to_string().as_bytes(), dialled, b"1"))
+        }
+
         fn admits(&self, login: &[u8]) -> bool {
             login == self.own_login()
         }
 
         fn version(&self) -> u64 {
             self.load(Relaxed)
+        }
+    }
+
+    #[test]
+    fn the_login_and_messages_wait_for_a_proof() {
+        for (known, expected) in
+            [("7", Received::Proven(b"LOGIN member 7\nRCmb".into())), ("8", Received::Refused)]
+        {
+            let [mut dialler, mut acceptor] =
+                [7; 2].map(|it| Logins::new(Arc::new(AtomicU64::new(it))));
+            dialler.dialling(1, "10.0.0.3:16380".parse().unwrap());
+            [&mut dialler, &mut acceptor].iter_mut().for_each(|it| it.opened(MonoMs(0), 1));
+            assert!(dialler.holds(1, b"RCmb"));
+            let opening = dialler.opening(1);
+            let Received::Challenged(words) = acceptor.receive(1, &opening) else { panic!() };
+            let words = Vec::from_iter(words.split(|it| *it == b' ')).try_into().unwrap();
+            let hashes = [stdx::password_hash(known.as_bytes())];
+            let answer = proof::Request::parse(words).unwrap().answer(&hashes, true, b"2").unwrap();
+            assert_eq!(dialler.receive(1, format!("{answer}\n").as_bytes()), expected);
+            assert_eq!(acceptor.receive(1, b"LOGIN member 7\nRC"), Received::Admitted(b"RC"));
         }
     }
 

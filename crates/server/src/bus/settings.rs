@@ -162,7 +162,7 @@ impl Fetcher {
         let is_new = link.is_none();
         let mut link = link.map_or_else(|| dial(&self.shared, &master.address, ANSWER), Ok)?;
         if let Some(words) = node.shared_settings().config.login().filter(|_| is_new) {
-            link.call_ok(&words)?;
+            crate::io::peers::log_in(node, &mut link, &words)?;
         }
         let answer = match link.call(&shards::request(node, master.shard, own.version()))? {
             Value::Error(text) if text.starts_with(b"ERR") => Answer::NotShared,

@@ -138,7 +138,7 @@ fn connect(shared: &Shared, change: &Forward) -> io::Result<Client> {
         }
     }
     if let Some(words) = &change.login {
-        master.call_ok(words)?;
+        crate::io::peers::log_in(&shared.node, &mut master, words)?;
     }
     Ok(master)
 }

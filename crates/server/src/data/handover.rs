@@ -3,14 +3,13 @@
 //! Each Redoubt sentinel listens on a channel of its own at every node, and is asked there. A
 //! cluster replica of any make is sent CLUSTER FAILOVER.
 
-use crate::io::migrate::MigrateClients;
 use crate::io::worker::Shared;
+use crate::io::{migrate, peers};
 use crate::log::NOTICE;
 use cluster::Cluster;
-use node::{Answer, Node, Parcel, Topic};
+use node::{Node, Topic};
 use os::mpsc::channel;
 use os::time::Duration;
-use resp::encode_command;
 use role::{Handover, HandoverFacts, HandoverStep, RoleMachine, Via};
 use std::sync::Arc;
 use stdx::MonoMs;
@@ -76,13 +75,16 @@ fn ask_replicas(shared: &Arc<Shared>, number: u64, until: MonoMs) {
     drive(node, number, Handover::new(Via::Replica, until), left, |(host, port)| {
         let text = format!("Asking the replica {host}:{port} to take over before shutting down.");
         crate::log::write(NOTICE, &text);
-        let (parcel, decline) = (take_over(node, host.clone(), port), decline.clone());
-        let back = move |delivery: node::Delivery| {
-            if delivery.answers != [Answer::Taken] {
-                let _ = decline.send((host, port));
+        let (shared, declined, replica) = (Arc::clone(shared), decline.clone(), (host, port));
+        let unasked = replica.clone();
+        let ask = move || {
+            if !ask_to_take_over(&shared, &replica.0, replica.1) {
+                let _ = declined.send(replica);
             }
         };
-        MigrateClients::send(shared, parcel, Box::new(back));
+        if runtime::spawn("handover", ask).is_err() {
+            let _ = decline.send(unasked);
+        }
     });
 }
 
@@ -126,25 +128,16 @@ fn candidates(node: &Node) -> Vec<(String, u16)> {
     heirs
 }
 
-/// What asks the replica, which knows this node's user and password for replication.
-fn take_over(node: &Node, host: String, port: u16) -> Parcel {
-    let settings = node.shared_settings();
-    let auth = settings.config.login().map(|words| {
-        let mut bytes = Vec::new();
-        encode_command(&mut bytes, &words);
-        bytes
-    });
-    let mut command = Vec::new();
-    encode_command(&mut command, &[b"CLUSTER".as_slice(), b"FAILOVER"]);
-    Parcel {
-        host,
-        port,
-        timeout_ms: ANSWER_MS,
-        auth,
-        db: 0,
-        commands: vec![command],
-        copies: Default::default(),
-    }
+/// Sends a replica CLUSTER FAILOVER, with this node's login for replication. True if the replica agrees.
+fn ask_to_take_over(shared: &Shared, host: &str, port: u16) -> bool {
+    let settings = shared.node.shared_settings();
+    migrate::connect(shared, host, port, Duration::from_millis(ANSWER_MS)).is_ok_and(
+        |mut client| {
+            let login = settings.config.login();
+            login.is_none_or(|login| peers::log_in(&shared.node, &mut client, &login).is_ok())
+                && client.call_ok(&["CLUSTER", "FAILOVER"]).is_ok()
+        },
+    )
 }
 
 /// The channels of the sentinels that can be asked.

@@ -370,8 +370,13 @@ impl LinkDriver {
             let result = connected.and_then(|(mut tcp, tls)| {
                 let channel =
                     tls.map(|tls| tls.connect_and_wait(&mut tcp, &name, CONNECT_PATIENCE));
-                let channel = channel.transpose()?.map(Box::new);
-                Ok(Box::new(Connected { tcp, channel }))
+                let mut stream =
+                    net::Stream::from_parts(tcp, channel.transpose()?, CONNECT_PATIENCE)?;
+                if let Some(login) = settings.config.login() {
+                    stream = crate::io::peers::check(&shared.node, stream, &login)?;
+                }
+                let (tcp, channel) = stream.into_parts().expect("it has one handle, and TCP");
+                Ok(Box::new(Connected { tcp, channel: channel.map(Box::new) }))
             });
             // The driver lives as long as the process.
             let _ = helper.send(Helped::Connected(link, request, result));

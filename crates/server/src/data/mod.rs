@@ -145,6 +145,8 @@ pub struct Supervisor {
     pub has_signal_flags: bool,
     /// Present if the first data files are not in their place yet.
     pub staged: Option<Staged>,
+    /// See [`node::Access::require_proofs`].
+    pub needs_proofs: bool,
     /// `backup-to` is set.
     pub has_backup: bool,
     /// Present with `--shards`.
@@ -251,6 +253,9 @@ fn build(
     });
     memory::read_limit(&node);
     node.ha().set_awaits_clock(tools.supervisor.is_some());
+    if tools.supervisor.as_ref().is_some_and(|it| it.needs_proofs) {
+        node.access().require_proofs();
+    }
     let now = stdx::MonoMs(started.elapsed().as_millis() as u64);
     let master = MasterSide::new(
         now,

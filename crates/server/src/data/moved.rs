@@ -64,7 +64,7 @@ fn tell(
     let (mut client, _) = connect(shared, peer)?;
     if let Some(login) = config.login() {
         // A refusal shows in the next reply, without the password in it.
-        client.call(&login)?;
+        crate::io::peers::offer_login(&shared.node, &mut client, &login)?;
     }
     let own = node::replica_options(config);
     let (host, port) = (own.announce_ip.unwrap_or_default(), own.listening_port.to_string());

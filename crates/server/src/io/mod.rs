@@ -11,6 +11,7 @@ pub mod gather;
 pub mod leftovers;
 pub mod listen;
 pub mod migrate;
+pub mod peers;
 mod reconfigure;
 pub mod replica;
 pub mod routed;

@@ -108,6 +108,14 @@ impl SharedMachine {
         let _ = self.group.set(handler);
     }
 
+    /// See [`Sentinel::require_proofs`].
+    pub fn require_proofs(&self, user: &str) {
+        if !self.node.access().needs_proof(user.as_bytes()) {
+            self.lock().machine.require_proofs(user, &crate::data::random_hex(64));
+            self.node.access().require_proofs();
+        }
+    }
+
     /// Changes the machine from another thread, and has the driver carry out what follows.
     pub fn act<R>(&self, change: impl FnOnce(&mut Sentinel, Now) -> R) -> R {
         let mut inner = self.lock();
@@ -401,17 +409,28 @@ impl SharedMachine {
 }
 
 /// What the node asks. Weak, because the machine owns the node: a simulation has to free both.
-pub struct Mode(pub Weak<SharedMachine>);
+pub struct Mode {
+    pub machine: Weak<SharedMachine>,
+    /// The configuration says nothing of `protected-mode`, and the sentinel is no machine's.
+    pub is_protected: bool,
+}
 
 impl Mode {
     fn machine(&self) -> Arc<SharedMachine> {
-        self.0.upgrade().expect("retained until the process ends")
+        self.machine.upgrade().expect("retained until the process ends")
     }
 }
 
 impl SentinelMode for Mode {
     fn command(&self, client: &ClientInfo, args: &Args<'_>, reply: &mut Reply) -> Option<u64> {
         self.machine().command(client, args, reply)
+    }
+
+    fn guarded_passwords(&self) -> Vec<String> {
+        let shared = self.machine();
+        let state = shared.lock();
+        let passwords = state.machine.data_passwords().filter(|_| self.is_protected);
+        passwords.map(|it| stdx::password_hash(it.as_bytes())).collect()
     }
 
     fn info(&self, client: &ClientInfo, names: &[&[u8]], sections: &[(&str, String)]) -> String {
@@ -455,7 +474,8 @@ mod tests {
             ClientInfo::new(CLIENT, 0, "127.0.0.1:9".into(), "127.0.0.1:1".into(), 9, false, 0);
         let mut reply = Reply::new(Protocol::Resp2);
         let args = OwnedArgs::from_parts(words);
-        let ticket = Mode(Arc::downgrade(machine)).command(&client, &args.as_args(), &mut reply);
+        let mode = Mode { machine: Arc::downgrade(machine), is_protected: false };
+        let ticket = mode.command(&client, &args.as_args(), &mut reply);
         (ticket, String::from_utf8_lossy(reply.bytes()).into_owned())
     }
 

@@ -85,17 +85,19 @@ pub struct Embedded {
     pub users: String,
     /// Answers SENTINEL GROUP.
     pub handler: GroupHandler,
+    /// The machine's login name, if its group requires proofs.
+    pub proven_user: Option<String>,
 }
 
 /// The same under `redoubt node`.
 pub fn start_in_group(instance: Instance, options: Embedded) -> Result<Handle<Server>, Refusal> {
-    let Embedded { config, id, users, handler } = options;
+    let Embedded { config, id, users, handler, proven_user } = options;
     // The state file begins with these lines.
     let text = format!("{users}sentinel myid {id}\nsentinel resolve-hostnames yes\n");
     let lines =
         crate::data::config_file::load(text.as_bytes(), true).map_err(|error| error.to_string())?;
     let options = Options::embedded(config::Loaded { config, ..lines });
-    instance.start(move || build(options, Some(handler)))
+    instance.start(move || build(options, Some((handler, proven_user))))
 }
 
 /// Checks the files of a sentinel that has `dir` to itself, has the ID `id`, and monitors only the group `name`.
@@ -106,7 +108,7 @@ pub fn find_damage(dir: &Path, id: &str, name: &str) -> Vec<Damage> {
 
 fn build(
     Options { mut loaded, file }: Options,
-    group: Option<GroupHandler>,
+    group: Option<(GroupHandler, Option<String>)>,
 ) -> Result<Server, Refusal> {
     crate::log::set_role(b'X');
     let system = Arc::new(System::new(file.shown()));
@@ -150,8 +152,15 @@ fn build(
     machine.set_views(views.to_string(), views.addresses(), conf::read_views);
     machine.set_log_level(config.loglevel.as_str());
     let machine = Arc::new(SharedMachine::new(machine, Arc::clone(&node), driver_waker));
-    group.into_iter().for_each(|handler| machine.answer_group_with(handler));
-    node.become_sentinel(Box::new(machine::Mode(Arc::downgrade(&machine))));
+    let is_protected = group.is_none() && !loaded.given.contains_key("protected-mode");
+    if let Some((handler, proven_user)) = group {
+        machine.answer_group_with(handler);
+        proven_user.iter().for_each(|user| machine.require_proofs(user));
+    }
+    node.become_sentinel(Box::new(machine::Mode {
+        machine: Arc::downgrade(&machine),
+        is_protected,
+    }));
     os::process::retain(machine.clone());
     node.load_users_at_start(&loaded.users)?;
     node.settle_password(loaded.password_wins);

@@ -7,7 +7,6 @@ use os::time::Duration;
 use runtime::tls::Tls;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use topology::{Failure, Info, Link, Login, Member, Resolve, text};
 
 /// Why a name is of no use once the applications have been pointed at the machines with it.
@@ -23,8 +22,6 @@ pub struct Access {
     pub server: Server,
     pub login: Option<Login>,
     pub tls: Option<Arc<Tls>>,
-    /// A certificate for another name was accepted.
-    has_wrong_name: Arc<AtomicBool>,
 }
 
 impl Access {
@@ -35,32 +32,26 @@ impl Access {
         };
         // With a user's name, a server without a password accepts any.
         let login = login.map(|it| Login { user: it.user.or(Some("default".into())), ..it });
-        let (file, has_wrong_name) = (&options.from_ca_file, Arc::<AtomicBool>::default());
+        let file = &options.from_ca_file;
         let uses_own = file.is_none() && options.has_tls();
         let tls = match options.checks_source_name {
             _ if !server.is_tls => None,
             Some(true) if uses_own => return Err(OWN_CA.into()),
             _ if uses_own => Some(Arc::clone(own_tls)),
-            choice => {
-                let trusts_public = file.is_none() && !topology::args::has_named_trust();
+            checks_name => {
                 let client = tls::ClientOptions {
                     cacert: file.clone().unwrap_or_default(),
                     system_trust: topology::args::system_trust(),
                     with_name: true,
-                    checks_name: choice.unwrap_or(trusts_public),
+                    checks_name,
                     ..Default::default()
                 };
-                let (tls, flag) = (Arc::new(Tls::default()), Arc::clone(&has_wrong_name));
-                tls.load_client(&client, move |_| flag.store(choice.is_none(), Relaxed))?;
+                let tls = Arc::new(Tls::default());
+                tls.load_client(&client)?;
                 Some(tls)
             }
         };
-        Ok(Access { server: server.clone(), login, tls, has_wrong_name })
-    }
-
-    pub fn warning(&self) -> Option<String> {
-        self.has_wrong_name.load(Relaxed).then(|| format!("The certificate of {} is for another name, so an impostor could get the password. Correct the name in --from, and set \
-             --from-check-name yes. `no` ends this warning.", self.server))
+        Ok(Access { server: server.clone(), login, tls })
     }
 
     fn connection(&self, options: &Options, at: SocketAddr) -> topology::Options {

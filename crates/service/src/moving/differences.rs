@@ -4,19 +4,28 @@ use config::{Config, MaxmemoryPolicy};
 use group::ops::show_bytes;
 use resp::Value;
 use std::collections::BTreeMap;
-use topology::{Failure, Info, Link, Record, items, printable};
+use topology::{Failure, Info, Link, Record, items, printable, text};
 
-/// What hardening guides hide with `rename-command`. No command lists the others.
-const OFTEN_DISABLED: &str = "bgrewriteaof bgsave config debug del eval evalsha flushall flushdb keys migrate monitor pexpire rename restore save script shutdown sort spop srem swapdb";
+/// The group's tools, routers and replicas need these, and managed services hide them.
+const NEEDED: &str = "acl cluster failover psync replconf replicaof role router slaveof sync";
 
-pub fn disabled_commands(link: &mut Link) -> Result<Option<String>, Failure> {
-    let names = || OFTEN_DISABLED.split(' ');
-    let known = link.optional(&Vec::from_iter(["COMMAND", "INFO"].into_iter().chain(names())))?;
-    let missing = Vec::from_iter(
-        names().zip(items(&known)).filter(|(_, info)| **info == Value::Null).map(|(name, _)| name),
+/// The commands that a server of the source's version has, and the source lacks: it has disabled or renamed them.
+pub fn disabled_commands(link: &mut Link) -> Result<Vec<&'static str>, Failure> {
+    let version =
+        |text: &str| Vec::from_iter(text.split('.').map_while(|it| it.parse::<u32>().ok()));
+    let info = Info::parse(&text(&link.optional(&["INFO", "server"])?));
+    // Redis and Valkey have added different commands since then.
+    let newest = version(info.get("redis_version")).min(vec![7, 2, 0]);
+    let specs = node::registry().of_data_node.iter().map(|command| command.spec);
+    let names = Vec::from_iter(
+        specs
+            .filter(|spec| version(spec.since) <= newest && !spec.name.contains(['.', ':']))
+            .map(|spec| spec.name)
+            .filter(|name| NEEDED.split(' ').all(|needed| needed != *name)),
     );
-    Ok((!missing.is_empty()).then(|| format!("The source has disabled or renamed {}, which the group offers. To deny that, run `ACL SETUSER NAME -{}` for the \
-         applications' users after the cutover.", missing.join(", ").to_uppercase(), missing.join(" -"))))
+    let known = link.optional(&[&["COMMAND", "INFO"], &names[..]].concat())?;
+    let answers = names.into_iter().zip(items(&known));
+    Ok(answers.filter(|(_, info)| **info == Value::Null).map(|(name, _)| name).collect())
 }
 
 /// A module can matter without any command or key, as one does that checks logins.

@@ -36,10 +36,9 @@ pub fn read(link: &mut Link, options: &Options) -> Result<Result<Carried, String
     let (config, disabled) = (Record::from_pairs(&config), differences::disabled_commands(link)?);
     let modules = differences::modules(link)?;
     Ok(choose(lines, &config, options).map(|mut carried| {
+        carried.deny(&disabled);
         carried.warnings.extend(
-            differences::limits(&config, &carried.directives, &options.config)
-                .chain(disabled)
-                .chain(modules),
+            differences::limits(&config, &carried.directives, &options.config).chain(modules),
         );
         carried
     }))
@@ -88,6 +87,8 @@ fn choose<'a>(
 fn comes_along(row: &Directive, value: &str, options: &Options) -> bool {
     match row.name {
         _ if !row.is_shared() || options.given.contains(&row.name) => false,
+        // `no` is only the source's default.
+        "hide-user-data-from-log" => false,
         "maxmemory" => {
             value.parse().is_ok_and(|bytes| super::memory_shortage(bytes, options).is_none())
         }
@@ -101,6 +102,32 @@ fn comes_along(row: &Directive, value: &str, options: &Options) -> bool {
 }
 
 impl Carried {
+    /// No user may run what the source has disabled.
+    fn deny(&mut self, commands: &[&str]) {
+        let Some(first) = commands.first() else { return };
+        let denials = String::from_iter(commands.iter().map(|name| format!(" -{name}")));
+        for rules in self.users.values_mut() {
+            // A selector grants its commands whatever the user's other rules say. Its `)` ends a word.
+            let mut is_in_selector = false;
+            let words = rules.split(|byte| *byte == b' ').map(|word| {
+                is_in_selector |= word.starts_with(b"(");
+                match word.strip_suffix(b")").filter(|_| is_in_selector) {
+                    Some(last) => {
+                        is_in_selector = false;
+                        [last, denials.as_bytes(), b")"].concat()
+                    }
+                    None => word.to_vec(),
+                }
+            });
+            *rules = [words.collect::<Vec<_>>().join(&b' '), denials.clone().into()].concat();
+        }
+        self.warnings.push(format!(
+            "The source has disabled or renamed {}, so the group denies that to every user. To allow a command, run `ACL SETUSER \
+             NAME +{first}` after the cutover.",
+            commands.join(", ").to_uppercase()
+        ));
+    }
+
     /// The group's password stays valid and necessary, and none of the source's gains a right.
     fn add_password(&mut self, admin: &str, password: &str) -> Result<(), String> {
         let has = |rules: &[u8], word: &str| {
@@ -160,6 +187,21 @@ mod tests {
         assert_eq!(default("", "on #old ~* +@all -@dangerous"), None);
         assert_eq!(default("--admin-user root", "on #old +get").unwrap(), "on #old +get");
         assert_eq!(default("--admin-user root", "on nopass +@all").unwrap(), "off");
+    }
+
+    #[test]
+    fn a_disabled_command_is_denied_in_selectors_too() {
+        let mut carried =
+            carry("--admin-user root", "on #old ~a) +@all (~b +@all) (~c +keys)", &[]).unwrap();
+        carried.deny(&["flushall", "keys"]);
+        let rules = |name: &[u8]| {
+            String::from_utf8_lossy(&carried.users[name]).replace(" -flushall -keys", " DENIED")
+        };
+        assert_eq!(
+            rules(b"default"),
+            "on #old ~a) +@all (~b +@all DENIED) (~c +keys DENIED) DENIED"
+        );
+        assert!(rules(b"root").ends_with("+@all DENIED"));
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl Access {
     pub fn open(&self, at: &Address) -> Result<Client, Failure> {
         let logins: Vec<Login> =
             self.current_login().iter().flat_map(contact::logins_for).collect();
-        Ok(contact::open(&self.options, at, &logins)?.0)
+        open(&self.options, at, &logins)
     }
 
     /// Sends a request, and returns the card from before it.
@@ -52,8 +52,14 @@ impl Access {
     /// A connection to a data node.
     pub fn open_data(&self, at: &Address) -> Result<Client, Failure> {
         let options = Options { timeout: Duration::from_secs(10), ..self.options.clone() };
-        Ok(contact::open(&options, at, self.current_login().as_slice())?.0)
+        open(&options, at, self.current_login().as_slice())
     }
+}
+
+fn open(options: &Options, at: &Address, logins: &[Login]) -> Result<Client, Failure> {
+    let (mut client, _) = contact::connect(options, at)?;
+    contact::log_in(&mut client, logins, &options.proofs, options.proofs.exceptions())?;
+    Ok(client)
 }
 
 /// Why a machine gave no answer, with the remedy.

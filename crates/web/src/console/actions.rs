@@ -68,6 +68,7 @@ pub fn switch_over(watch: &Watch, members: &Members, order: &Switchover) -> Resu
 }
 
 fn ask_sentinels(watch: &Watch, members: &Members, group: &Group) -> Result<(), Error> {
+    let mut is_protected = false;
     for view in group.views.iter().filter(|view| view.is_up && view.master == group.master) {
         let mut link = watch.connect(&view.sentinel)?;
         // A sentinel without a password would obey a read-only user.
@@ -79,14 +80,21 @@ fn ask_sentinels(watch: &Watch, members: &Members, group: &Group) -> Result<(), 
         if polled.is_none_or(|polled| polled.master.address() != now.address()) {
             return Err(master_changed());
         }
-        let reply = link.client.call(&["SENTINEL", "FAILOVER", &group.name, "COORDINATED"]);
-        match reply.map_err(Failure::from)? {
+        match link.change_sentinel(&["SENTINEL", "FAILOVER", &group.name, "COORDINATED"])? {
+            reply if reply.is_error("DENIED") => is_protected = true,
             // Redis lacks COORDINATED, and its plain failover can lose writes.
             Value::Error(why) if why.starts_with(b"ERR wrong number") => {}
             reply => return Ok(Failure::check(reply).map(drop)?),
         }
     }
-    Err(Error::Conflict("No reachable sentinel can lead a switchover without data loss.".into()))
+    Err(match is_protected {
+        true => Error::Forbidden(
+            "The sentinels take changes only with the password of their `auth-pass`.".into(),
+        ),
+        false => {
+            Error::Conflict("No reachable sentinel can lead a switchover without data loss.".into())
+        }
+    })
 }
 
 /// Whether the user may run SHUTDOWN on every running node.

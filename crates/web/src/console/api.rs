@@ -169,7 +169,10 @@ async fn charts(caller: Caller, Query(query): Query<ChartQuery>) -> Reply {
         let is_chosen = |node: &str| {
             let failure = members.get(node).and_then(|member| member.failure.as_ref());
             (query.node.is_empty() || query.node == node)
-                && !matches!(failure, Some(Failure::Denied(_) | Failure::Untrusted))
+                && !matches!(
+                    failure,
+                    Some(Failure::Denied(_) | Failure::Untrusted | Failure::Unproven)
+                )
         };
         let after = unix_ms() - 60_000 * i64::from(query.minutes);
         // The copies of the data count once.

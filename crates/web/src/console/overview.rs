@@ -323,7 +323,10 @@ impl<'a> Directory<'a> {
             is_sentinel: member.who.kind == Some(Kind::Sentinel),
             error: (!member.is_up())
                 .then(|| failure.map_or("no answer".into(), Failure::to_string)),
-            is_denied: matches!(failure, Some(Failure::Denied(_) | Failure::Untrusted)),
+            is_denied: matches!(
+                failure,
+                Some(Failure::Denied(_) | Failure::Untrusted | Failure::Unproven)
+            ),
             process: member.process.clone(),
             time: member.report.time,
             info: info.0.0.iter().filter(|(name, _)| is_shown(name)).collect(),

@@ -223,7 +223,7 @@ impl Watch {
         let member = state.members.get_mut(address)?;
         member.poller = Poller::Running;
         member.failure = result.as_ref().err().cloned();
-        if let Some(Failure::Denied(_) | Failure::Untrusted) = member.failure {
+        if let Some(Failure::Denied(_) | Failure::Untrusted | Failure::Unproven) = member.failure {
             member.report = Arc::default();
             member.needs_login = true;
         }

@@ -38,7 +38,7 @@ fn make(shared: &Shared, callee: &Callee, call: Call) -> Option<CallOutcome> {
     let mut reply = error(client.call(&words).ok()?);
     if reply.starts_with(b"NO")
         && let Some(login) = settings.config.login()
-        && error(client.call(&login).ok()?).is_empty()
+        && crate::io::peers::log_in(&shared.node, &mut client, &login).is_ok()
     {
         reply = error(client.call(&words).ok()?);
     }

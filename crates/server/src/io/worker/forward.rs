@@ -245,7 +245,7 @@ impl Far {
         stream.set_timeout(ANSWER);
         let mut client = Client::new(stream, usize::MAX);
         if let Some(words) = config.login() {
-            client.call_ok(&words)?;
+            crate::io::peers::log_in(&shared.node, &mut client, &words)?;
         }
         Ok(Far { client, db: 0, protocol: Protocol::Resp2, patience: COME_BACK })
     }

@@ -111,8 +111,8 @@ impl Trunks {
     }
 }
 
-/// Takes `ROUTER CHANNELS` if it is the first request on a data node's TCP connection. The connection then ends, with an error or to
-/// become a trunk.
+/// Takes `ROUTER CHANNELS` if it is the first request on a data node's TCP connection, apart from a HELLO that has asked for a
+/// proof. The connection then ends, with an error or to become a trunk.
 #[inline]
 pub(super) fn take_handshake(
     node: &Node,
@@ -124,7 +124,7 @@ pub(super) fn take_handshake(
         && args.is(0, "router")
         && args.is(1, "channels")
         && reply.is_empty()
-        && conn.session.info.net_out.load(Relaxed) == 0
+        && conn.session.info.net_out.load(Relaxed) == conn.session.proof_bytes
         && conn.stream.tcp().is_some()
         && node.sentinel().is_none();
     if !is_handshake {

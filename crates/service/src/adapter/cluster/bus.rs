@@ -3,6 +3,7 @@
 use crate::{hash, lock, logins};
 use cluster::{Listed, NodeId};
 use group::wire::{Roster, Saved, ShardId, login_name, sentinel_id};
+use proof::Challenge;
 use server::bus::Members;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,7 +30,8 @@ pub struct BusLogins(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
-    own: String,
+    own: [String; 2],
+    needs_proofs: bool,
     hashes: BTreeMap<String, Vec<String>>,
     version: u64,
 }
@@ -38,14 +40,20 @@ impl BusLogins {
     pub fn update(&self, saved: &Saved) {
         let (hashes, mut known) = (logins::of_members(saved.roster.as_ref()), lock(&self.0));
         let version = known.version + u64::from(known.hashes != hashes);
-        *known =
-            Known { own: format!("{} {}", login_name(saved.id), saved.secret), hashes, version };
+        let own = [login_name(saved.id), saved.secret.clone()];
+        *known = Known { own, needs_proofs: saved.needs_proofs(), hashes, version };
     }
 }
 
 impl Members for BusLogins {
     fn own_login(&self) -> Vec<u8> {
-        lock(&self.0).own.clone().into()
+        lock(&self.0).own.join(" ").into()
+    }
+
+    fn challenge(&self, dialled: SocketAddr) -> Option<Challenge> {
+        let (known, seed) = (lock(&self.0), server::data::random_hex(64));
+        let [name, secret] = known.own.each_ref().map(String::as_bytes);
+        known.needs_proofs.then(|| Challenge::new(name, secret, dialled, seed.as_bytes()))
     }
 
     fn admits(&self, login: &[u8]) -> bool {

@@ -215,11 +215,9 @@ impl Follower {
             formation.machines().iter().map(|it| it.data_address()),
         );
         let scripts = crate::moving::scripts::warning(&router.unseen_scripts());
-        self.progress.warnings.extend(
-            [password, replicas, scripts, memory.warning(), self.access.warning()]
-                .into_iter()
-                .flatten(),
-        );
+        self.progress
+            .warnings
+            .extend([password, replicas, scripts, memory.warning()].into_iter().flatten());
         self.progress.memory = Some(memory.describe());
     }
 }
