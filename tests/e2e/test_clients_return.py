@@ -38,7 +38,7 @@ def start(group, *words):
 
 def beside(world, group):
     """A separate router."""
-    shape = ["--cluster", ",".join(f"{it.ip}:{it.data_port}" for it in group.machines), "--spread", 0, "--close-on-gap"]
+    shape = ["--cluster", ",".join(f"{it.ip}:{it.data_port}" for it in group.machines), "--spread", 0]
     if not group.has_shards:
         shape = ["--sentinel", ",".join(it.address for it in group.machines)]
     return Router(world, *shape, REDOUBT_ROUTER_PASSWORD=PASSWORD)

@@ -216,15 +216,13 @@ def test_keyspace_events_come_once_from_every_shard(world, proto):
     assert pipeline(listener, "SELECT 1", "SET a 1", "DEL a", "MGET a") == [b"OK", b"OK", 1, [None]]
 
 
-def test_keyspace_events_go_on_after_a_failover(world):
+def test_a_failover_closes_the_subscribers_of_keyspace_events(world):
     cluster = OverCluster(world, lines=["notify-keyspace-events E$"])
     listener = cluster.router.raw()
     listener.command("SUBSCRIBE", "__keyevent@1__:set")
-    master = cluster.fail("switchover")
-    wait_until(lambda: master.info("clients")["pubsub_clients"] != "0", "the router has subscribed")
-    select(cluster.router, 1).command("SET", "a", 1)
-    assert listener.read()[2] == b"a"
-    assert cluster.router.metric("subscriber_gaps_total") > 0
+    cluster.fail("switchover")
+    assert listener.read_all() == b""
+    assert cluster.router.metric("subscriber_gaps_total") == 1
 
 
 def test_a_tracked_prefix_applies_to_every_database(world):

@@ -255,8 +255,8 @@ def test_a_blocking_command_keeps_its_deadline(world):
 
 
 @pytest.mark.parametrize("over", OVER)
-def test_close_on_gap_closes_only_subscribers(world, over):
-    deployment = OVER[over](world, "--close-on-gap")
+def test_a_failover_that_keeps_no_messages_closes_only_subscribers(world, over):
+    deployment = OVER[over](world)
     subscriber, reader = deployment.router.raw(RECOVERY), deployment.router.raw(RECOVERY)
     subscriber.command("SUBSCRIBE", "news")
     assert reader.command("GET", TAG) is None

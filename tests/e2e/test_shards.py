@@ -261,7 +261,7 @@ def test_shards_form_without_a_password(world):
 @pytest.mark.full
 @pytest.mark.parametrize("spread", ["none", 0])
 def test_a_worker_starts_while_another_shard_is_blocked(world, spread):
-    shards = Shards(world, 2, "--spread", spread, "--close-on-gap", "no", "--sync-min-copies", 2).start()
+    shards = Shards(world, 2, "--spread", spread, "--sync-min-copies", 2).start()
     databases = {shard["number"]: shard["databases"] for shard in shards.settle()["shards"]}
     # The shard that a new connection asks first.
     blocked, healthy = (2, 1) if 0 in databases[2] else (1, 2)

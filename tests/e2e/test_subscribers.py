@@ -129,7 +129,6 @@ def test_a_pipeline_of_changes_gets_the_replies_of_one_server(world, over, kind)
         assert replies[0] == replies[1], lines
 
 
-def test_a_router_beside_shards_warns_unless_it_closes_on_a_gap(world):
-    for flags, warns in ([], True), (["--close-on-gap"], False):
-        router = Router(world, "--cluster", "127.0.0.1:1", "--spread", 0, *flags)
-        assert ("Without --close-on-gap" in router.log()) == warns
+def test_close_on_gap_is_still_accepted(world):
+    _, router = lone(world, "--close-on-gap")
+    assert router.raw().command("PING") == b"PONG"

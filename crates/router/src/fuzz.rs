@@ -24,7 +24,6 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         held_bytes_max: 1 << 20,
         reply_bytes_max: 1 << 20,
         replay: Replay::Auto,
-        closes_on_gap: false,
     };
     let topology = Topology::of(&nodes.collect::<Vec<_>>());
     Context {

@@ -81,9 +81,9 @@ pub struct Options {
     /// Where unanswered writes are replayed exactly once, and subscribers resumed
     #[arg(long, value_name = "auto|yes|no", default_value = "auto", ignore_case = true)]
     pub replay: Replay,
-    /// Disconnect a subscriber that may have missed a message
-    #[arg(long)]
-    pub close_on_gap: bool,
+    /// Accepted and ignored: a subscriber that may have missed a message is always disconnected.
+    #[arg(long = "close-on-gap", hide = true)]
+    _close_on_gap: bool,
     /// The most clients at a time
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = value_parser!(u32).range(1..))]
     pub maxclients: u32,
@@ -171,7 +171,6 @@ impl Options {
         Options {
             sentinel_port: Some(sentinel.1),
             sentinel: vec![sentinel],
-            close_on_gap: true,
             // Replay also recalls blocked pops at a shutdown, so it is on in async mode too.
             replay: Replay::Yes,
             is_embedded: true,
@@ -201,7 +200,6 @@ impl Options {
             held_bytes_max: self.max_held_bytes,
             reply_bytes_max: self.max_reply_bytes,
             replay: self.replay,
-            closes_on_gap: self.close_on_gap,
             machine_ports: self
                 .sentinel_port
                 .map(|sentinel| [self.port.max(self.tls_port), sentinel]),

@@ -56,7 +56,6 @@ Shards:
   --availability-zone ZONE      Each shard has its copies in different zones [default: the host]
   --physical-host NAME          The host of this container. Shards keep copies apart by it, and the status warns of a shared one
   --replace-after SECONDS       How long a machine may be silent before a spare takes its place [default: 300]
-  --close-on-gap yes|no         Disconnect subscribers that may have missed a message [default: yes]
 
 Network:
   --bind ADDRESS ...            [default: all]
@@ -112,6 +111,7 @@ const OWN: &[&str] = &[
     "shards",
     "spread",
     "replace-after",
+    // Accepted and ignored.
     "close-on-gap",
     "from",
     "from-ca-cert-file",
@@ -191,8 +191,6 @@ pub struct Options {
     pub sentinel_port: u16,
     pub name: String,
     pub is_sentinel_open: bool,
-    /// `close-on-gap`
-    pub closes_on_gap: bool,
     pub sentinel_password: Option<String>,
     pub admin_user: String,
     pub isolation_timeout_secs: Option<u64>,
@@ -289,7 +287,6 @@ impl Options {
             sentinel_port,
             name: text("name").unwrap_or("mymaster".into()),
             is_sentinel_open: sources.yes_or_no("open-sentinel").unwrap_or(false),
-            closes_on_gap: sources.yes_or_no("close-on-gap").unwrap_or(true),
             sentinel_password: text("sentinel-password"),
             admin_user: text("admin-user").unwrap_or("default".into()),
             isolation_timeout_secs: sources.time("isolation-timeout", Seconds, 0),

@@ -61,7 +61,8 @@ pub fn findings(seeds: &[Member], options: &Options) -> Vec<Finding> {
             }
         }
     }
-    let remedy = "Connect applications to port 6379, and give separate routers --cluster, --spread and --close-on-gap.";
+    let remedy =
+        "Connect applications to port 6379, and give separate routers --cluster and --spread.";
     match Vec::from_iter(all.sentinel_clients).join(", ").as_str() {
         "" => add(
             Grade::Advice,

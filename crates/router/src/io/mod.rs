@@ -69,16 +69,12 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
             };
             layout::start(options.pin_database_0, Arc::clone(&discovery), publish)?;
         }
-        if options.spread.is_some() && !options.close_on_gap && !options.is_embedded {
-            log::warning(
-                "Without --close-on-gap, a subscriber that has missed messages stays connected and is not told. Add that option",
-            );
-        }
         log::notice("Ready to accept connections");
         let (controls, common) = (Arc::<Controls>::default(), Arc::default());
         controls.set_login(credentials.login.clone());
         let id = options.local_node.as_ref().map_or_else(random_id, |node| node.router_id());
-        let parts = Parts { options, credentials, controls, discovery, loops, common, descriptors, id };
+        let parts =
+            Parts { options, credentials, controls, discovery, loops, common, descriptors, id };
         spawn_loops(&parts, inboxes, listeners)?;
         let Parts { options, credentials, controls, discovery, loops, common, .. } = parts;
         Instance::current().set_ready();

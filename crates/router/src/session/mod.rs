@@ -86,7 +86,6 @@ pub struct Settings {
     pub held_bytes_max: usize,
     pub reply_bytes_max: usize,
     pub replay: Replay,
-    pub closes_on_gap: bool,
     pub refuses_sentinels: bool,
     /// The client and Sentinel ports of the machine that this router is part of.
     pub machine_ports: Option<[u16; 2]>,

@@ -8,7 +8,7 @@
 //! 1. A change goes to the feeds when it is read, without waiting for the answers to earlier changes.
 //! 2. Nodes only decide whether a change is allowed. The router writes the confirmations, so it can send a change any number of times.
 //! 3. A subscription's messages leave after the confirmation that begins it, and before the one that ends it.
-//! 4. Each message that is published during a confirmed subscription leaves once, or [`Subscriber::report_gap`] is called.
+//! 4. Each message that is published during a confirmed subscription leaves once, or [`Subscriber::report_gap`] disconnects the client.
 //!
 //! The subscriber reads the session's links, and changes them only through [`Action`]s.
 
@@ -286,19 +286,16 @@ impl Subscriber {
         }
     }
 
-    /// The only place that decides what a gap means for the client.
+    /// Disconnects the client. As on Redis, that is its only sign that it may have missed a message.
     fn report_gap(&mut self, cx: &Context, gap: Gap) {
         if self.has_halted {
             return;
         }
         cx.stats.subscriber_gaps.increment();
-        // A sync group promises every message on any router. Beside shards that takes the option, whose default is released.
-        if cx.settings.closes_on_gap || (gap == Gap::Overrun && !cx.settings.shape.is_cluster()) {
-            self.halt(Halt::Disconnect(match gap {
-                Gap::Overrun => "the master no longer has the messages that it missed",
-                Gap::Uncovered => "it may have missed a message",
-            }));
-        }
+        self.halt(Halt::Disconnect(match gap {
+            Gap::Overrun => "the master no longer has the messages that it missed",
+            Gap::Uncovered => "it may have missed a message",
+        }));
     }
 
     fn halt(&mut self, why: Halt) {

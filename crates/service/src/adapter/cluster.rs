@@ -167,7 +167,6 @@ impl Adapter for Cluster {
     fn configure_router(&self, router: &mut router::Options) {
         let seed = self.options.local(self.options.data_port);
         (router.sentinel, router.cluster) = (Vec::new(), vec![(seed.host, seed.port)]);
-        router.close_on_gap = self.options.closes_on_gap;
         (router.databases, router.spread) =
             (self.databases.count, Some(self.databases.spread.clone()));
     }

@@ -16,9 +16,8 @@ const FREE: [&str; 4] = [
 /// What this machine would found.
 pub fn parse(sources: &Sources, loaded: &Loaded) -> Option<Sharding> {
     if sources.get("shards").is_none() {
-        for name in ["spread", "replace-after", "close-on-gap"]
-            .into_iter()
-            .filter(|name| sources.get(name).is_some())
+        for name in
+            ["spread", "replace-after"].into_iter().filter(|name| sources.get(name).is_some())
         {
             sources.refuse(format!("`{name}` needs `shards`."));
         }

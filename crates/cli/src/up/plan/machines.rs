@@ -95,7 +95,7 @@ pub fn prepare(
         cluster_replicas: 0,
         password,
         router_flags: match is_sharded {
-            true => vec![format!("--spread={spread}"), "--close-on-gap".into()],
+            true => vec![format!("--spread={spread}")],
             false => Vec::new(),
         },
         notes,

@@ -208,8 +208,6 @@ impl Subscriber {
     fn on_listen(&mut self, cx: &Context, at: usize, serial: u64, reply: &[u8]) {
         let feed = &mut self.feeds[at];
         if reply.starts_with(b"-GAP ") {
-            self.inboxes.retain(|inbox| !inbox.is_of(&feed.shard));
-            feed.ask(Purpose::Listen { serial }, &["ROUTER", "LISTEN"], &[]);
             return self.report_gap(cx, Gap::Overrun);
         }
         let [id, position] = Vec::from_iter(frame::elements(reply).filter_map(number))[..] else {

@@ -119,7 +119,6 @@ impl Subscriber {
         // A shard has ended a subscription that the client keeps, because its own command has failed.
         if has_lost_mirror {
             self.report_gap(cx, Gap::Uncovered);
-            self.stop_where(cx, |_| true);
         }
     }
 

@@ -123,11 +123,10 @@ impl Inbox {
     }
 }
 
-/// An inbox whose next item waits for messages that have not arrived, and the ID of their ring.
-pub fn open_barrier(inboxes: &[Inbox]) -> Option<(usize, u64)> {
+/// The ID of a ring whose messages have not arrived, although the next item of an inbox waits for them.
+pub fn open_barrier(inboxes: &[Inbox]) -> Option<u64> {
     let is_open = |place: &(u64, u64)| !inboxes.iter().any(|it| it.has_received(*place));
-    let mut all = inboxes.iter().enumerate();
-    all.find_map(|(at, it)| Some((at, it.waiting.front()?.after.filter(is_open)?.0)))
+    inboxes.iter().find_map(|it| Some(it.waiting.front()?.after.filter(is_open)?.0))
 }
 
 /// Takes the next item whose turn has come and that `may_leave`.

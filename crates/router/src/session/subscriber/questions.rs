@@ -322,7 +322,7 @@ impl Subscriber {
 
     /// Looks for the shard that a barrier names, and reports a gap if its messages do not come.
     fn await_barrier(&mut self, cx: &Context, links: &[Link], alarm: &mut Alarm) {
-        let Some((at, id)) = super::order::open_barrier(&self.inboxes) else {
+        let Some(id) = super::order::open_barrier(&self.inboxes) else {
             self.stuck_since = None;
             return;
         };
@@ -343,9 +343,6 @@ impl Subscriber {
         let wait_ms = if is_drained { DRAINED_MS } else { cx.settings.hold_timeout_ms };
         if alarm.is_due(cx, *self.stuck_since.get_or_insert(cx.now) + wait_ms) {
             self.report_gap(cx, Gap::Uncovered);
-            self.inboxes.get_mut(at).map(super::Inbox::pop);
-            self.stuck_since = None;
-            alarm.is_due(cx, cx.now + 1);
         }
     }
 }

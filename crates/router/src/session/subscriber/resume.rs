@@ -105,7 +105,7 @@ impl Subscriber {
                 serial = serial.max(change.serial);
             }
         }
-        // Without a position, the gap of a group's subscriber has been reported.
+        // A group's subscriber lacks a position only between the stages of a move, where it has missed nothing.
         for (topic, name, began) in self.wanted.subscriptions() {
             if (is_shard || ring.is_some()) && !dropped.contains(&(topic, name)) {
                 let since = since(feed, began);

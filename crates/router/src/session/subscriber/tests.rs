@@ -180,31 +180,24 @@ fn a_subscription_whose_confirmation_was_lost_counts_from_its_arrival() {
 }
 
 #[test]
-fn a_gap_is_counted_in_every_shape() {
-    for (shape, closes_on_gap, is_halted) in
-        [(Shape::Group, false, true), (shards(), false, false), (shards(), true, true)]
-    {
+fn a_gap_disconnects_the_client_in_every_shape() {
+    for shape in [Shape::Group, shards()] {
         let mut rig = Rig::subscribed(shape);
-        rig.cx.settings.closes_on_gap = closes_on_gap;
         rig.lose(1);
+        assert!(!rig.is_halted);
         rig.node(1, "+OK\r\n+OK\r\n-GAP The missed messages are no longer kept.\r\n");
-        assert_eq!((rig.cx.stats.subscriber_gaps.get(), rig.is_halted), (1, is_halted));
+        assert_eq!((rig.cx.stats.subscriber_gaps.get(), rig.is_halted), (1, true));
     }
 }
 
 #[test]
-fn a_successor_without_positions_is_a_gap_and_so_is_each_later_loss() {
+fn a_successor_without_positions_is_a_gap() {
     let mut rig = Rig::subscribed(Shape::Group);
     rig.adapt = |link| link.offer = None;
-    for gaps in 1..3 {
-        rig.lose(1);
-        assert_eq!(rig.sent(1), ["subscribe news"]);
-        rig.node(1, [encode("subscribe news 1"), encode("message news x")].concat());
-        assert_eq!(
-            (rig.heard(), rig.cx.stats.subscriber_gaps.get()),
-            (vec!["message news x".into()], gaps)
-        );
-    }
+    rig.lose(1);
+    assert_eq!(rig.sent(1), ["subscribe news"]);
+    rig.node(1, [encode("subscribe news 1"), encode("message news x")].concat());
+    assert!(rig.is_halted && rig.heard().is_empty());
 }
 
 #[test]
