@@ -432,6 +432,7 @@ impl Session {
         let link = &mut self.links[at];
         let broken = self.broken.extract_if(.., |broken| broken.node == link.node).next();
         let Some(offer) = Offer::parse(cx, reply) else { return };
+        self.orphans.iter_mut().for_each(|orphan| orphan.note_shard(cx, link.node, &offer.shard));
         if !self.identity.note_offer(cx, &offer, link.has_claimed_id) {
             link.retire(cx);
         }

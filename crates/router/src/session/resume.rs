@@ -2,13 +2,16 @@
 //!
 //! That master fences the lost link and returns the replies up to the last request with an effect. The requests after it have not
 //! run and never will, so they count as refused. Any other outcome is a doubt, which closes the client.
+//!
+//! Invariant: a request waits only for a shard that can still answer. A failover brings a successor for every shard with slots. A
+//! shard without slots gets none that the router could find, so only its last known master is asked.
 
 mod crashes;
 
 pub use crashes::{Losses, bound_count};
 
 use super::lease::{Lease, Pool, Step};
-use super::link::{Expected, Health, Link};
+use super::link::{Expected, Health, Link, SETUP_MS};
 use super::setup::Setup;
 use super::{Context, Session};
 use crate::command::Kind;
@@ -27,8 +30,29 @@ pub struct Orphan {
     deadline: MonoMs,
     /// The link on which the resume is under way.
     asked: Option<u32>,
-    /// Masters of other shards.
+    /// Nodes of other shards.
     foreign: Vec<SocketAddr>,
+    /// Since when all slots are known to belong to other shards.
+    drained_since: Option<MonoMs>,
+}
+
+impl Orphan {
+    /// When to stop asking the former master, if the session's shard has no slots left.
+    fn drained_deadline(&mut self, cx: &Context) -> Option<MonoMs> {
+        let is_drained = cx.topology.health() == topology::Health::Up
+            && cx.topology.masters().iter().all(|master| self.foreign.contains(&master.1));
+        self.drained_since = is_drained.then(|| self.drained_since.unwrap_or(cx.now));
+        let wait_ms = if self.foreign.contains(&self.node) { 0 } else { SETUP_MS };
+        Some(self.drained_since? + wait_ms)
+    }
+
+    /// A node has named its shard. A former master may do so as a replica or spare, whose link never gets ready for a resume.
+    pub fn note_shard(&mut self, cx: &Context, node: SocketAddr, shard: &[u8]) {
+        let has_left = node == self.node && shard != self.lease.shard;
+        if has_left && !cx.topology.is_master(node) && !self.foreign.contains(&node) {
+            self.foreign.push(node);
+        }
+    }
 }
 
 /// A link that has ended while its node seemed well. The node tells whether it meant to disconnect the client.
@@ -78,6 +102,7 @@ impl Session {
                     deadline: since + cx.settings.hold_timeout_ms,
                     asked: None,
                     foreign: Vec::new(),
+                    drained_since: None,
                 });
             }
             (Some(lease), _) => Pool::put(cx, *lease),
@@ -111,6 +136,9 @@ impl Session {
                     Some(_) if cx.settings.shape.is_cluster() => orphan.foreign.push(node),
                     Some(_) => return self.doubt(cx, "the new master belongs to a cluster"),
                 }
+            }
+            if self.orphans[index].drained_deadline(cx).is_some_and(|time| self.is_due(cx, time)) {
+                return self.doubt(cx, "the shard that had its session no longer exists");
             }
         }
     }

@@ -382,3 +382,56 @@ fn a_subscription_goes_first_even_if_its_silent_master_was_never_reported_down()
     drop(subscriber);
     assert_eq!(exchange(&mut other, &cx, ""), "GET result");
 }
+
+/// Answers the setup of the link to a cluster node of this shard, and returns what the session sends next.
+fn greet(session: &mut Session, cx: &Context, port: u16, shard: &str, role: &str) -> String {
+    let at = session.links.iter().position(|link| link.node.port() == port).unwrap();
+    session.links.swap(0, at);
+    exchange(session, cx, "");
+    let offer = String::from_utf8(frame::command(["sync", shard, "1", "0"])).unwrap();
+    exchange(session, cx, &format!("+OK\r\n+OK\r\n{offer}{}", HELLO.replace("master", role)))
+}
+
+/// A write to port 1 is in flight when its link breaks, and the masters are then those of `ports`.
+fn lose_write(ports: &[u16]) -> (Session, Context) {
+    let (mut session, mut cx) = (Session::new(false), context(&[1, 2]));
+    cx.settings.hold_timeout_ms = 60_000;
+    session.input.extend(b"INCR b\r\n");
+    session.step(&cx);
+    greet(&mut session, &cx, 1, "first", "master");
+    assert!(exchange(&mut session, &cx, ":7\r\n").ends_with("INCR b"));
+    session.link_closed(&cx, 0);
+    session.broken.clear();
+    cx.topology = context(ports).topology;
+    session.topology_changed(&cx, true);
+    session.step(&cx);
+    greet(&mut session, &cx, ports[0], "second", "master");
+    assert!(!session.is_closed);
+    (session, cx)
+}
+
+#[test]
+fn a_write_does_not_wait_for_a_shard_that_no_longer_exists() {
+    let (mut session, cx) = lose_write(&[2]);
+    greet(&mut session, &cx, 1, "second", "backup");
+    assert!(session.is_closed && session.output.is_empty());
+
+    let (mut session, mut cx) = lose_write(&[2]);
+    cx.now = cx.now + link::SETUP_MS;
+    session.step(&cx);
+    assert!(session.is_closed && session.output.is_empty());
+}
+
+#[test]
+fn a_write_is_resumed_on_a_drained_master_or_on_a_late_successor() {
+    for (ports, successor, delay_ms) in [(&[2][..], 1, 0), (&[2, 3], 3, 30_000)] {
+        let (mut session, mut cx) = lose_write(ports);
+        for ms in [delay_ms, 1000] {
+            cx.now = cx.now + ms;
+            session.step(&cx);
+        }
+        assert_eq!(greet(&mut session, &cx, successor, "first", "master"), "ROUTER RESUME 7 1 0");
+        exchange(&mut session, &cx, "*1\r\n$4\r\n:5\r\n\r\n");
+        assert_eq!(&*session.output, b":5\r\n");
+    }
+}
