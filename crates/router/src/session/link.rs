@@ -67,6 +67,8 @@ pub struct Link {
     pub is_channel: bool,
     /// Its node has been told that the client's bytes may pass through unread.
     pub(super) is_plain: bool,
+    /// Its node has left the client's transaction, so that a tunnel can begin with CLIENT REPLY.
+    pub(super) takes_reply_mode: bool,
     pub(super) health: Health,
     /// When the node last sent something, or the health changed.
     pub(super) heard_at: MonoMs,
@@ -118,6 +120,7 @@ impl Link {
             end: None,
             is_channel: false,
             is_plain: false,
+            takes_reply_mode: false,
             health: Health::Connecting,
             heard_at: cx.now,
             expected: VecDeque::new(),

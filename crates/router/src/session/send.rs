@@ -190,7 +190,7 @@ impl Session {
         }
     }
 
-    fn end_transaction_on_node(&mut self, cx: &Context) {
+    pub(super) fn end_transaction_on_node(&mut self, cx: &Context) {
         if !cx.settings.shape.is_cluster() && self.state.transaction.is_some() {
             for link in &mut self.links {
                 // An arity error makes EXEC abort. The user may lack the permission for DISCARD.

@@ -36,8 +36,12 @@ impl Session {
             _ if self.state.transaction.is_some() => return self.continue_transaction(cx, call),
             // Only the links with subscriptions are in subscriber mode, so the router enforces it.
             _ if self.state.is_resp2_subscriber() && command.spec.name != "ping" => {
+                let code = match traits.kind {
+                    Kind::Exec => "EXECABORT Transaction discarded because of:",
+                    _ => "ERR",
+                };
                 return Err(format!(
-                    "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+                    "{code} Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
                     command.spec.name
                 ));
             }
