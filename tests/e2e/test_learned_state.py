@@ -70,7 +70,7 @@ def test_they_outlast_a_failover_in_a_cluster(world):
     nodes = sync_cluster(world)
     old = owner_of(nodes, key_slot(TAG.encode()))
     [new] = [node for node in nodes if replication(node).get("master_port") == str(old.port)]
-    router = Router(world, "--cluster", address(old))
+    router = Router(world, "--cluster", address(old), "--split-transactions")
     walker, writer = router.raw(SETTLE), router.raw(SETTLE)
     fill(walker)
     assert pipeline(writer, f"SET {TAG} 1", "WAIT 1 0") == [b"OK", 1]

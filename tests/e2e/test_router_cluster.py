@@ -70,12 +70,18 @@ def test_what_is_refused(world):
         (strict, "EVAL return 2 a b"),
         (strict, "MSETNX a 1 b 2"),
         (strict, "WATCH a b"),
-        (strict, "MULTI,SET a 1,SET b 1,EXEC"),
+        (splitting, "MSETEX 2 a 1 b 2 EX 99"),
         (splitting, "MULTI,SET a 1,INCR b,EXEC"),
         (splitting, "WATCH a,MULTI,SET a 1,SET b 1,EXEC"),
     ]:
         assert pipeline(connection, *lines.split(","))[-1].startswith("CROSSSLOT"), lines
         assert connection.command("DBSIZE") == 0
+    assert splitting.command("MSET", "a", 0, "b", 0) == b"OK"
+    for lines in "MSET a 1 b 1", "DEL a b", "UNLINK a b", "MULTI,SET a 1,SET b 1,EXEC", "MULTI,DEL a b,EXEC":
+        refusal = pipeline(strict, *lines.split(","))[-1]
+        assert refusal.startswith("CROSSSLOT") and "--split-transactions" in refusal, lines
+        assert pipeline(strict, "MGET a b", "EXISTS a b", "TOUCH a b") == [[b"0", b"0"], 2, 2]
+    assert pipeline(strict, "MSET {a}1 1 {a}2 2", "DEL {a}1 {a}2 a") == [b"OK", 3]
     for database in (0, 1):
         strict.command("SELECT", database)
         refused = ["SWAPDB 0 1", "MOVE a 2", "COPY a a2 DB 2", "CONFIG SET hz 9", "MONITOR"]
@@ -99,7 +105,7 @@ def test_arguments_count_toward_the_memory_limit(world):
 
 
 def test_rights_apply_on_every_shard_and_to_stored_names(world):
-    cluster = OverCluster(world)
+    cluster = OverCluster(world, "--split-transactions")
     for node in cluster.nodes:
         node.cmd("ACL", "SETUSER", "app", "on", ">pw", "+@all", "-flushdb", "~[ab]", "~{redoubt-db1}*")
         node.cmd("ACL", "SETUSER", "router", "on", ">pw", "+cluster|nodes")
@@ -115,7 +121,7 @@ def test_rights_apply_on_every_shard_and_to_stored_names(world):
 
 
 def test_scripts_channels_and_tracking_span_the_shards(world):
-    router = OverCluster(world).router
+    router = OverCluster(world, "--split-transactions").router
     sha = router.cmd("SCRIPT", "LOAD", "return KEYS[1]")
     router.cmd("FUNCTION", "LOAD", library("lib", "name"))
     assert router.cmd("SCRIPT", "EXISTS", sha, "0" * 40) == [1, 0]
@@ -184,7 +190,7 @@ def test_it_follows_an_atomic_migration(world):
 
 
 def test_a_scan_across_a_failover_misses_no_key(world):
-    cluster, keys = OverCluster(world), {b"%d" % n for n in range(3000)}
+    cluster, keys = OverCluster(world, "--split-transactions"), {b"%d" % n for n in range(3000)}
     connection = cluster.router.raw()
     for database in (0, 1):
         pipeline(connection, f"SELECT {database}", "MSET " + " ".join(f"{key.decode()} x" for key in keys))

@@ -37,7 +37,7 @@ def route(world, node, *options, **environment):
 
 @pytest.mark.parametrize("database", [0, 1])
 def test_a_script_stays_in_its_database_and_sees_plain_names(world, database):
-    cluster = OverCluster(world, *["--pin-database-0"] * (database == 0))
+    cluster = OverCluster(world, "--pin-database-0" if database == 0 else "--split-transactions")
     own, neighbours = select(cluster.router, database), [select(cluster.router, n) for n in {0, 1, 2} - {database}]
     for neighbour in neighbours:
         pipeline(neighbour, f"MSET job:1 kept {TAG} kept")
@@ -239,14 +239,14 @@ def test_a_tracked_prefix_applies_to_every_database(world):
 def test_database_0_is_pinned_only_where_that_hides_nothing(world):
     cluster = OverCluster(world)
     spread, seed = cluster.router.raw(), cluster.master
-    spread.command("MSET", *(word for key in KEYS for word in (key, 1)))
+    pipeline(spread, *(f"SET {key} 1" for key in KEYS))
     pinning = route(world, seed, "--pin-database-0")
     pinned = pinning.raw()
     assert "would hide the existing keys" in pinned.command("SET", "job", 1)
     assert "would hide the existing keys" in pipeline(pinned, "MULTI", "SET job 1", "EXEC")[2]
     assert select(pinning, 1).command("SET", "a", 1) == b"OK"
     # A refused router delays others only while it tries again.
-    second = route(world, seed)
+    second = route(world, seed, "--split-transactions")
     assert wait_until(lambda: second.cmd("DEL", *KEYS), "the second router serves") == 3
     wait_until(lambda: "routers disagree" in str(pinned.command("GET", "job")), "only the other routers are in the way")
     cluster.router.stop(), second.stop()
@@ -271,7 +271,7 @@ def test_pinning_needs_the_routers_login(world):
 
 
 def test_info_adds_up(world):
-    cluster = OverCluster(world)
+    cluster = OverCluster(world, "--split-transactions")
     pipeline(cluster.router.raw(), "MSET a 1 b 22 c 22", "SELECT 1", "SET a 1", "SET b 1 EX 999", "GET none")
     keyspace = {name: text.split(",")[:2] for name, text in cluster.router.info("keyspace").items()}
     assert keyspace == {"db0": ["keys=3", "expires=0"], "db1": ["keys=2", "expires=1"]}
@@ -284,7 +284,7 @@ def test_info_adds_up(world):
 
 @pytest.mark.parametrize("kind", [PRODUCT, pytest.param("redis", marks=pytest.mark.full)])
 def test_a_scan_misses_no_key_of_a_slot_that_moves(world, kind):
-    cluster = OverCluster(world, kind=kind)
+    cluster = OverCluster(world, "--split-transactions", kind=kind)
     keys = {b"{%s}%d" % (tag.encode(), n) for tag in KEYS for n in range(700)}
     connection = cluster.router.raw()
     connection.command("MSET", *(word for key in keys for word in (key, 1)))

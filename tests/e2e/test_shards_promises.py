@@ -277,7 +277,7 @@ def test_a_held_subscription_precedes_a_later_publish(world):
 
 
 def test_flushdb_through_a_separate_router_can_be_undone(world):
-    cluster, archive = OverCluster(world), Archive(world)
+    cluster, archive = OverCluster(world, "--split-transactions"), Archive(world)
     archive.follow(cluster.nodes[0])
     clients = [redis.Redis(cluster.router.ip, cluster.router.port, db, decode_responses=True) for db in range(3)]
     assert clients[0].set("trial", 1) and clients[0].flushall()

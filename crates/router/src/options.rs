@@ -30,7 +30,7 @@ pub struct Options {
     /// One or more nodes of a cluster; the others are discovered
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = address, group = "source")]
     pub cluster: Vec<(String, u16)>,
-    /// On a cluster, split a transaction by slot if it only sets, deletes and expires keys
+    /// On a cluster, split by slot MSET, DEL, UNLINK and transactions that only set, delete and expire keys. They are then not atomic
     #[arg(long)]
     pub split_transactions: bool,
     /// On a cluster, keep database 0 on one shard like the others, so that every command works there

@@ -57,7 +57,7 @@ pub struct UpOptions {
     #[arg(long = "pin-database-0", requires_all = ["router", "cluster"])]
     #[serde(default)]
     pub pin_database_0: bool,
-    /// Have the router split transactions that only set, delete and expire keys by slot
+    /// Have the router split by slot MSET, DEL, UNLINK and transactions that only set, delete and expire keys
     #[arg(long, requires_all = ["router", "cluster"])]
     #[serde(default)]
     pub split_transactions: bool,

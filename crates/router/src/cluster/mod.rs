@@ -25,6 +25,9 @@ use stdx::key_hash_slot;
 use topology::Topology;
 
 pub const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+/// The same for a write that the operator can allow the router to split.
+const NOT_SPLIT: &str = "CROSSSLOT Keys in request don't hash to the same slot. Use a hash tag or a numbered database, \
+    or start the router with --split-transactions if such writes need not be atomic";
 pub const SKIPPED: &[u8] = b"-SKIPPED\r\n";
 const SYNTAX: &str = "ERR syntax error";
 /// The reply to a part that [needs its node's help](Part::needs_help) and does not get it.
@@ -49,6 +52,8 @@ pub struct Scope<'a> {
     pub databases: u16,
     pub protocol: Protocol,
     pub allows_unconfined_scripts: bool,
+    /// A write with keys in several slots may be split, although it is then not atomic.
+    pub splits_writes: bool,
     /// The nodes are those of `redoubt node --shards`.
     pub has_shards: bool,
     /// How often the owners of slots have changed.
@@ -193,6 +198,9 @@ pub fn route(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Rou
         "del" | "unlink" | "exists" | "touch" => Merge::Sum,
         _ => return Err(CROSSSLOT.into()),
     };
+    if command.is_write() && !scope.splits_writes {
+        return Err(NOT_SPLIT.into());
+    }
     Ok(Route::FanOut(Plan { parts, merge }))
 }
 

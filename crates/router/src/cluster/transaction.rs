@@ -1,7 +1,7 @@
 //! Transactions on a cluster. The router queues the commands itself, since their node is known only at EXEC.
 
 use super::merge::{Merge, Merged, fold, map_texts, partial};
-use super::{CROSSSLOT, Part, Plan, Route, Scope, global, info, route, unsupported};
+use super::{CROSSSLOT, NOT_SPLIT, Part, Plan, Route, Scope, global, info, route, unsupported};
 use crate::command::{Command, Kind};
 use crate::frame;
 use commands::numbered::{KeyNames, is_about_database};
@@ -68,7 +68,6 @@ pub fn plan(
     scope: Scope<'_>,
     queued: &[(&Command, OwnedArgs)],
     watched: Option<u16>,
-    may_split: bool,
 ) -> Result<Plan, String> {
     let commands = queued.iter().map(|(command, args)| pieces(scope, command, &args.as_args()));
     let commands: Vec<_> = commands.collect::<Result<_, _>>()?;
@@ -77,8 +76,11 @@ pub fn plan(
     let is_splittable = || {
         queued.iter().all(|(command, _)| SPLITTABLE.split(' ').any(|it| it == command.spec.name))
     };
-    if slots.len() > 1 && !(may_split && watched.is_none() && is_splittable()) {
+    if slots.len() > 1 && (watched.is_some() || !is_splittable()) {
         return Err(CROSSSLOT.into());
+    }
+    if slots.len() > 1 && !scope.splits_writes {
+        return Err(NOT_SPLIT.into());
     }
     let mut parts: Vec<_> = slots.iter().map(|slot| Part::new(Some(*slot), ["MULTI"])).collect();
     if parts.is_empty() {

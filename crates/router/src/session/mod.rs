@@ -423,6 +423,7 @@ impl Session {
             databases: cx.settings.databases,
             protocol: self.state.protocol,
             allows_unconfined_scripts: cx.settings.allows_unconfined_scripts,
+            splits_writes: cx.settings.splits_transactions,
             has_shards: cx.settings.shape.has_shards(),
             owner_changes: cx.owner_changes,
         }

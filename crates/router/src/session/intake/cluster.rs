@@ -114,12 +114,7 @@ impl Session {
                 let open = self.state.transaction.as_ref().filter(|open| !open.is_doomed);
                 let queued = open.map_or(&[][..], |open| &open.queued);
                 let watched = self.state.watch.as_ref().and_then(|watch| watch.slot);
-                let plan = transaction::plan(
-                    self.scope(cx),
-                    queued,
-                    watched,
-                    cx.settings.splits_transactions,
-                )?;
+                let plan = transaction::plan(self.scope(cx), queued, watched)?;
                 self.enqueue(call.traits, plan, call.change());
             }
             _ => {

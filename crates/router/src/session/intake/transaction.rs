@@ -143,7 +143,8 @@ impl Session {
             args.len() * ARGUMENT_BYTES <= cx.settings.held_bytes_max
                 && cluster::check(database, command, args).is_ok()
         })?;
-        let plan = transaction::plan(self.scope(cx), &queued, None, false).ok()?;
+        let scope = cluster::Scope { splits_writes: false, ..self.scope(cx) };
+        let plan = transaction::plan(scope, &queued, None).ok()?;
         let opening = [frame::OK, &frame::QUEUED.repeat(queued.len())].concat();
         self.queue.push_reply(Traits::LOCAL, &opening, Finish::Relay);
         self.enqueue(exec, plan, None);
