@@ -79,6 +79,29 @@ def test_a_script_in_the_spread_database_cannot_list_or_flush(world):
         assert "Through the router" in pipeline(connection, f"EVAL {CALL} 0 {line}")[0], line
 
 
+def check_stored_names_are_refused(spread, queue):
+    """`queue` is a connection in database 1."""
+    jobs = "{redoubt-db1}jobs"
+    assert queue.command("RPUSH", "jobs", "a") == 1 and spread.command("RPUSH", TAG, "jobs") == 1
+    library = "#!lua name=l\nredis.register_function('call', function(_, args) return redis.call(unpack(args)) end)"
+    assert spread.command("FUNCTION", "LOAD", library) == b"l"
+    calls = [f"LPOP {jobs}", f"DEL {TAG} {jobs}", f"RENAME {TAG} {jobs}", f"SORT {TAG} ALPHA STORE {jobs}"]
+    calls += [f"SORT {TAG} BY {{redoubt-db1}}*", f"SORT {TAG} ALPHA GET {{redoubt-db1}}*", f"MEMORY USAGE {jobs}"]
+    calls += [f"OBJECT ENCODING {jobs}", f"XREAD STREAMS {jobs} 0", "SET {redoubt-pin0}k 1"]
+    lines = [f"{caller}{call}" for caller in ("", f"EVAL {CALL} 1 {TAG} ", f"FCALL call 1 {TAG} ") for call in calls]
+    lines += [f"WATCH {jobs}", f"BLPOP {jobs} 0", f"EVAL return 1 {jobs}", f"RENAMED.DEL {jobs}"]
+    for line in [*lines, "KEYS {redoubt-db1}*", "SCAN 0 MATCH {redoubt-db1}*"]:
+        assert "reserved for another database" in str(spread.command(*line.split())), line
+    assert pipeline(spread, "MULTI", f"DEL {jobs}", "EXEC")[2].startswith("EXECABORT")
+    assert pipeline(spread, "KEYS *jobs", "KEYS {redoubt-*", f"SET k {jobs}") == [[], [], b"OK"]
+    assert pipeline(queue, f"SET {jobs} 1", "LRANGE jobs 0 -1") == [b"OK", [b"a"]]
+
+
+def test_the_spread_database_cannot_name_the_keys_of_others(world):
+    router = route(world, one_shard(world))
+    check_stored_names_are_refused(router.raw(), select(router, 1))
+
+
 def test_a_script_waits_until_its_whole_database_is_on_one_node(world):
     cluster = OverCluster(world)
     source, target, connection = cluster.master, others(cluster.masters, cluster.master)[0], select(cluster.router, 1)

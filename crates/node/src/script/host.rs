@@ -8,7 +8,7 @@ use crate::registry::{CommandRef, registry};
 use crate::{Node, Session, Worker, numbered};
 use acl::Context;
 use commands::{CommandError, Flags};
-use keyspace::Keys;
+use keyspace::{Database, Keys};
 use replication::Targets;
 use resp::{Args, OwnedArgs, Reply};
 use scripting::Host;
@@ -66,6 +66,16 @@ impl ScriptHost<'_, '_> {
         Some(commands::numbered::to_stored(database, command.spec, args))
     }
 
+    /// Whether a script in a spread database of the router names a key of a pinned one.
+    #[inline]
+    fn leaves_spread_database(&self, command: CommandRef, args: &Args<'_>) -> bool {
+        let is_stored = |name: &[u8]| Database::Spread.visible(name).is_none();
+        let positions = || commands::numbered::name_positions(command.spec, args).into_iter();
+        self.session.info.numbered.database() == Some(Database::Spread)
+            && args.iter().any(is_stored)
+            && positions().filter_map(|at| args.get(at)).any(is_stored)
+    }
+
     /// May the script call this command now?
     fn judge(&mut self, command: CommandRef, args: &Args<'_>) -> Result<(), Vec<u8>> {
         let (node, flags) = (self.node, command.spec.flags);
@@ -81,6 +91,11 @@ impl ScriptHost<'_, '_> {
             && let Some(error) = numbered::refuse_in_script(&self.session.info, command.spec, args)
         {
             return Err(text(error));
+        }
+        if self.leaves_spread_database(command, args) {
+            return Err(text(
+                "ERR Through the router, a script cannot use a key name that is reserved for another database",
+            ));
         }
         let obey = self.from_master;
         let stale =

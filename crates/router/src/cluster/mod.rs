@@ -17,7 +17,7 @@ pub use merge::{Merge, Merged};
 
 use crate::command::{Command, Kind};
 use crate::frame;
-use commands::numbered::{KeyNames, to_stored};
+use commands::numbered::{KeyNames, name_positions, to_stored};
 use keyspace::Database;
 use resp::{Args, Protocol};
 use std::collections::BTreeMap;
@@ -29,6 +29,7 @@ pub const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same sl
 const NOT_SPLIT: &str = "CROSSSLOT Keys in request don't hash to the same slot. Use a hash tag or a numbered database, \
     or start the router with --split-transactions if such writes need not be atomic";
 pub const SKIPPED: &[u8] = b"-SKIPPED\r\n";
+const STORED_NAME: &str = "ERR This key name is reserved for another database. SELECT that database, and leave out the prefix";
 const SYNTAX: &str = "ERR syntax error";
 /// The reply to a part that [needs its node's help](Part::needs_help) and does not get it.
 pub const UNCONFINED: &str = "ERR Only a Redoubt node can keep this command inside the selected database. \
@@ -120,6 +121,9 @@ pub fn check(database: Database, command: &Command, args: &Args<'_>) -> Result<(
     if !spec.arity_fits(args.len()) || (spec.name == "mset" && args.len().is_multiple_of(2)) {
         return Err(format!("ERR wrong number of arguments for '{}' command", spec.name));
     }
+    if database == Database::Spread && names_stored_key(command, args) {
+        return Err(STORED_NAME.into());
+    }
     let refused = match spec.name {
         "cluster" | "asking" | "readonly" | "readwrite" => {
             return Err("ERR This instance has cluster support disabled".into());
@@ -139,6 +143,16 @@ pub fn check(database: Database, command: &Command, args: &Args<'_>) -> Result<(
         _ => return Ok(()),
     };
     Err(unsupported(&refused))
+}
+
+/// Whether a key or pattern is the stored name of a key in a pinned database. Any argument of an unknown command may be a key.
+#[inline]
+fn names_stored_key(command: &Command, args: &Args<'_>) -> bool {
+    let is_stored = |name: &[u8]| Database::Spread.visible(name).is_none();
+    let positions = || name_positions(&command.spec, args).into_iter();
+    args.iter().any(is_stored)
+        && (command.kind == Kind::Unknown
+            || positions().filter_map(|at| args.get(at)).any(is_stored))
 }
 
 /// With shards, the plan for a command that [counts clients](Command::counts_clients).
