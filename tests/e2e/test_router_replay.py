@@ -6,6 +6,7 @@ import socket
 import time
 
 import pytest
+from redis.crc import key_slot
 
 from harness import NEWER, PRODUCT, encode, same_data, wait_until
 from router_support import OVER, TAG, Appenders, OverGroup, Router, pipeline
@@ -239,6 +240,30 @@ def test_scripts_and_stream_positions_outlive_a_failover(world, over, kind):
             deployment.replica.cmd("SCRIPT", "FLUSH")
         lines = [call] if connection is pooled else ["MULTI", f"INCR {TAG}", call, "EXEC"]
         assert pipeline(connection, *lines)[-1] in (5, [2 * count + 1, 2 * count + 2])
+
+
+@pytest.mark.parametrize("over", OVER)
+@pytest.mark.parametrize("replay", ["yes", "no"])
+def test_a_script_whose_error_imitates_a_refusal_runs_once(world, over, replay):
+    deployment = OVER[over](world, "--replay", replay, "--hold-timeout", 20000)
+    place = f"{key_slot(TAG.encode())} {address(deployment.replica)}"
+    errors = [f"MOVED {place}", f"ASK {place}", "CLUSTERDOWN The cluster is down", "NOREPLICAS fenced: wait"]
+    errors += ["NOTMASTER This node is not serving as a master. The command was not executed.", "TRYAGAIN later"]
+    errors += ["NOTRUN An earlier command was refused.", "NOSESSION The session is unknown or has been resumed."]
+    errors += ["ERR The script's own error: x"]
+    body = "redis.call('INCR', KEYS[1]) return redis.error_reply(ARGV[1])"
+    connection, direct = deployment.router.raw(), deployment.master.raw()
+    connection.command("FUNCTION", "LOAD", f"#!lua name=l\nredis.register_function('f', function(KEYS, ARGV) {body} end)")
+    raising = body.replace("return redis.error_reply(ARGV[1])", "error(redis.error_reply(ARGV[1]))")
+    for error in errors:
+        for call in ("EVAL", body), ("FCALL", "f"), ("EVAL", raising):
+            expected = direct.command(*call, 1, f"{TAG}direct", error)
+            assert expected.startswith(error)
+            connection.send(encode(*call, 1, TAG, error) + encode("GETDEL", TAG))
+            assert [connection.read(), connection.read()] == [expected, b"1"]
+        assert connection.command("EVAL_RO", "return redis.error_reply(ARGV[1])", 1, TAG, error) == error
+        connection.send(encode("MULTI") + encode("EVAL", body, 1, TAG, error) + encode("GETDEL", TAG) + encode("EXEC"))
+        assert [connection.read() for _ in range(4)][-1] == [error, b"1"]
 
 
 def test_a_blocking_command_keeps_its_deadline(world):

@@ -32,7 +32,7 @@ mod write;
 
 pub use host::{Client, Dismissal, Host};
 pub use messages::{Message, Place, Start, encode_event, wrap};
-pub use numbering::{Ending, Numbering, Slip, is_refusal};
+pub use numbering::{Ending, Numbering, Slip, escape_script_error, is_refusal};
 pub use routers::{Predecessor, Roster, Routers, UNNAMED, WAIT_MS};
 pub use scripts::{SCRIPTS_AUX, ScriptChange};
 pub use sessions::Resumed;

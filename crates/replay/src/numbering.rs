@@ -35,9 +35,20 @@ const REFUSALS: [&[u8]; 11] = [
 
 /// Whether a router may send the command again after this reply.
 pub fn is_refusal(reply: &[u8]) -> bool {
-    let Some(text) = reply.strip_prefix(b"-") else { return false };
+    reply.strip_prefix(b"-").is_some_and(is_refusal_text)
+}
+
+fn is_refusal_text(text: &[u8]) -> bool {
     let text = text.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(text);
     REFUSALS.iter().any(|code| text.starts_with(code))
+}
+
+/// Precedes a script's own error that a router would take for a refusal. The router removes it again.
+const FROM_SCRIPT: &[u8] = b"ERR The script's own error: ";
+
+/// The text that a router gets in place of a script's own error, if it would mistake this one.
+pub fn escape_script_error(text: &[u8]) -> Option<Vec<u8>> {
+    (is_refusal_text(text) || text.starts_with(FROM_SCRIPT)).then(|| [FROM_SCRIPT, text].concat())
 }
 
 /// The state of a connection that uses a session. Commands are numbered from 1.

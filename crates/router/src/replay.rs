@@ -65,6 +65,16 @@ pub fn refusal(kind: Kind, reply: &[u8]) -> Option<Refusal<'_>> {
     }
 }
 
+/// A Redoubt node puts this before a script's own error that would pass for a refusal.
+const FROM_SCRIPT: &[u8] = b"-ERR The script's own error: ";
+
+/// The error that a script has returned, if its node has escaped it in this reply.
+#[inline]
+pub fn unescape(kind: Kind, reply: &[u8]) -> Option<Vec<u8>> {
+    let line = reply.strip_prefix(FROM_SCRIPT)?;
+    matches!(kind, Kind::Script | Kind::Unknown).then(|| [b"-", line].concat())
+}
+
 /// Why a node has refused a numbered request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotRun {

@@ -37,6 +37,10 @@ pub(super) struct ScriptHost<'a, 'k> {
     pub threshold_us: u64,
     /// Present while it may come to nothing.
     pub shared: Option<Shared>,
+    /// It has called a command that writes or publishes.
+    pub has_effect: bool,
+    /// The node has refused a write for a reason that may pass.
+    pub was_refused: bool,
     /// The script has to end.
     pub over: bool,
     /// What it did was taken back; it has to start again.
@@ -126,6 +130,7 @@ impl ScriptHost<'_, '_> {
                 node.ha().note_local_write();
             }
             if let Some(error) = node.refuse_writes(config, Writer::Command) {
+                self.was_refused = true;
                 return Err(error.bytes().to_vec());
             }
         }
@@ -189,6 +194,7 @@ impl Host for ScriptHost<'_, '_> {
             self.node.host.log(2, KILLED);
             return Err(Vec::new());
         }
+        self.has_effect |= command.spec.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE);
         if shown {
             self.node.feed_monitors_as(self.worker, self.session, command, &args, Some("lua"));
         }

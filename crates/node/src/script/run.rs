@@ -357,14 +357,17 @@ fn run(
         repl: scripting::REPL_AOF | scripting::REPL_REPLICA,
         threshold_us: if threshold == 0 { u64::MAX } else { threshold.saturating_mul(1000) },
         shared,
+        has_effect: false,
+        was_refused: false,
         over: false,
         again: false,
     };
+    let start_of_reply = cx.reply.mark();
     let result = engine.run(code, start.name, keys, argv, &mut host, cx.reply);
     if let Some(shared) = host.shared.take() {
         host.keep_changes(shared);
     }
-    let again = host.again;
+    let (again, may_be_resent) = (host.again, host.was_refused && !host.has_effect);
     cx.node.scripts.end(&running);
     cx.worker.was_busy |= running.is_late.load(Ordering::Relaxed);
     cx.keys.db = db;
@@ -375,11 +378,22 @@ fn run(
         cx.session.after.truncate(after);
         return Ok(After::Again);
     }
+    // A router sends a refused command again, so the error of a script that has run must not look like a refusal.
+    let is_read_by_router = cx.session.info.is_router.load(Ordering::Relaxed)
+        && !(cx.in_exec || cx.session.own.is_plain || may_be_resent);
+    let escape = |text: &[u8]| ::replay::escape_script_error(text).filter(|_| is_read_by_router);
     match result {
-        Ok(()) => Ok(After::Done),
+        Ok(()) => {
+            let error = cx.reply.since(start_of_reply).strip_prefix(b"-");
+            if let Some(text) = error.and_then(|line| escape(line.strip_suffix(b"\r\n")?)) {
+                cx.reply.rewind(start_of_reply);
+                cx.reply.error_bytes(&text);
+            }
+            Ok(After::Done)
+        }
         Err(Failure { text, counted }) => {
             cx.worker.error_counted = counted;
-            Err(CommandError::quoting(&[&text]))
+            Err(CommandError::quoting(&[&escape(&text).unwrap_or(text)]))
         }
     }
 }

@@ -334,6 +334,10 @@ impl Session {
         if number == self.queue.numbers().start {
             (self.held_since, self.interrupted_since) = (None, None);
         }
+        if let Some(error) = replay::unescape(request.traits.kind, request.reply()) {
+            self.queue.take_reply(number);
+            self.queue.extend_reply(number, &error);
+        }
         self.queue.set_status(number, Status::Answered);
         // At once, because the state decides how the next frame is read.
         self.deliver(cx);
