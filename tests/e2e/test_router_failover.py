@@ -154,6 +154,18 @@ def test_connections_that_cannot_be_restored_are_closed(world):
     assert deployment.router.cmd("GET", "k") == "1"
 
 
+def test_a_failover_closes_a_client_whose_renamed_command_may_have_set_state(world):
+    deployment = OverGroup(world, lines=["rename-command WATCH OWN-WATCH", "rename-command UNWATCH OWN-UNWATCH"])
+    alone, queued, mistaken, reset = (deployment.router.raw(RECOVERY) for _ in range(4))
+    assert alone.command("OWN-WATCH", "k") == b"OK"
+    assert pipeline(queued, "MULTI", "OWN-UNWATCH", "EXEC")[2] == [b"OK"]
+    assert pipeline(mistaken, "NOSUCH", "MULTI", "NOSUCH", "EXEC")[3].startswith("EXECABORT")
+    assert pipeline(reset, "OWN-WATCH k", "RESET") == [b"OK", b"RESET"]
+    deployment.fail("kill")
+    assert alone.read_all() == queued.read_all() == b""
+    assert [mistaken.command("INCR", "n"), reset.command("INCR", "n")] == [1, 2]
+
+
 def test_one_sentinel_that_knows_the_successor_is_enough(world):
     deployment = OverGroup(world)
     stale, frozen = (

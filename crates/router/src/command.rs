@@ -95,6 +95,16 @@ impl Command {
             && !matches!(self.spec.name, "move" | "swapdb")
     }
 
+    /// Whether it may set state on the connection that the router cannot restore, as a renamed SELECT does.
+    pub fn may_set_unknown_state(&self, args: &Args<'_>) -> bool {
+        let is_stateless = || ["kill", "pause", "unblock", "help"].iter().any(|it| args.is(1, it));
+        match self.kind {
+            Kind::Unknown => true,
+            Kind::Admin => self.spec.name == "client" && !is_stateless(),
+            _ => false,
+        }
+    }
+
     /// Whether it works on keys of the selected database.
     pub fn uses_database(&self) -> bool {
         !self.spec.keys.is_empty()

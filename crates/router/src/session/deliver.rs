@@ -127,6 +127,7 @@ impl Session {
         self.state.apply(kind, args);
         if kind == Kind::Reset {
             self.state.subscriber.reset(cx);
+            self.links.iter_mut().for_each(|link| link.has_unknown_state = false);
         }
         if kind == Kind::Multi {
             self.mark_queued();

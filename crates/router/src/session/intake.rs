@@ -187,6 +187,7 @@ impl Session {
             transaction.publishes |= command.publishes();
             transaction.runs_script |= command.kind == Kind::Script;
             transaction.is_unlogged |= command.is_unlogged();
+            transaction.may_set_unknown_state |= command.may_set_unknown_state(&args);
         }
         if let Err(error) = self.dispatch(cx, call) {
             if let Some(transaction) = &mut self.state.transaction {
@@ -215,6 +216,7 @@ impl Session {
                 publishes: open.publishes,
                 runs_script: open.runs_script,
                 is_unlogged: open.is_unlogged,
+                may_set_unknown_state: open.may_set_unknown_state,
                 uses_database: true,
                 ..traits
             },
@@ -224,6 +226,7 @@ impl Session {
                 publishes: command.publishes(),
                 runs_script: command.kind == Kind::Script,
                 is_unlogged: command.is_unlogged(),
+                may_set_unknown_state: command.may_set_unknown_state(args),
                 uses_database: command.uses_database(),
                 kills: command.kills(),
                 names_clients: command.names_clients(args),

@@ -83,6 +83,8 @@ pub struct Link {
     /// It only finds out whether the node that closed the previous link is still the master, and never serves.
     pub(super) is_check: bool,
     pub(super) is_watching: bool,
+    /// A command may have set state on it that no other link can be given.
+    pub(super) has_unknown_state: bool,
     /// The slot of the last write to a key, or 0 over a Sentinel group.
     pub(super) written_slot: Option<u16>,
     /// A redirection may lead to a node that the topology does not list as a master yet.
@@ -131,6 +133,7 @@ impl Link {
             has_served: false,
             is_check: false,
             is_watching: false,
+            has_unknown_state: false,
             written_slot: None,
             was_master: cx.topology.is_master(node),
             output_end: 0,
@@ -423,6 +426,12 @@ impl Session {
         state.writes.add(link);
         if !link.has_served {
             return;
+        }
+        if link.has_unknown_state {
+            self.halt(
+                cx,
+                Halt::Disconnect("an unknown command may have set state that is now lost"),
+            );
         }
         if let Err(why) = self.identity.check(self.state.cache()) {
             self.halt(cx, why);

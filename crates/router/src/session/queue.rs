@@ -23,6 +23,8 @@ pub struct Traits {
     pub runs_script: bool,
     /// See [`Command::is_unlogged`].
     pub is_unlogged: bool,
+    /// See [`Command::may_set_unknown_state`].
+    pub may_set_unknown_state: bool,
     /// See [`Command::uses_database`].
     pub uses_database: bool,
     /// See [`Command::kills`].
@@ -43,6 +45,7 @@ impl Traits {
         publishes: false,
         runs_script: false,
         is_unlogged: false,
+        may_set_unknown_state: false,
         uses_database: false,
         kills: false,
         names_clients: false,

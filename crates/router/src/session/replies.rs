@@ -331,6 +331,8 @@ impl Session {
             self.links[at].written_slot = request.slot.or(Some(0));
             self.state.writes.note_write();
         }
+        self.links[at].has_unknown_state |=
+            request.traits.may_set_unknown_state && !frame::is_error(request.reply());
         if number == self.queue.numbers().start {
             (self.held_since, self.interrupted_since) = (None, None);
         }

@@ -50,11 +50,12 @@ pub struct Transaction {
     /// The commands for which the client has seen QUEUED.
     pub queued: Vec<(&'static Command, OwnedArgs)>,
     bytes: usize,
-    /// These four include commands whose QUEUED is still to come.
+    /// These five include commands whose QUEUED is still to come.
     pub has_write: bool,
     pub publishes: bool,
     pub runs_script: bool,
     pub is_unlogged: bool,
+    pub may_set_unknown_state: bool,
     /// The node has rejected a command, so it will abort EXEC.
     pub has_error: bool,
     /// The router must abort EXEC, because the node knows of no error.
