@@ -5,10 +5,12 @@ import socket
 import time
 
 import pytest
+from redis.crc import key_slot
 
 from group_shapes import Group
 from harness import PRODUCT, encode, wait_until
 from router_support import OverCluster, OverGroup, Router
+from shards_support import Shards
 from test_router import lone
 from test_router_replay import Site
 from test_shards_promises import CALM, connect
@@ -132,3 +134,16 @@ def test_a_pipeline_of_changes_gets_the_replies_of_one_server(world, over, kind)
 def test_close_on_gap_is_still_accepted(world):
     _, router = lone(world, "--close-on-gap")
     assert router.raw().command("PING") == b"PONG"
+
+
+def test_with_shards_only_a_master_that_records_a_message_takes_it(world):
+    shards = Shards(world, 1, "--spread", 0, *CALM).start()
+    master, replica, _ = shards.members(1)
+    subscriber = connect(replica, "SUBSCRIBE news", "SSUBSCRIBE news")
+    moved = f"MOVED {key_slot(b'news')} {master.ip}:{master.data_port}"
+    on_replica, on_master = (connect(machine, port=machine.data_port) for machine in (replica, master))
+    for verb, kind in ("PUBLISH", b"message"), ("SPUBLISH", b"smessage"):
+        assert on_replica.command(verb, "news", "refused") == moved
+        assert moved in on_replica.command("EVAL", f"return redis.call('{verb}', 'news', 'refused')", 0)
+        assert on_master.command(verb, "news", "recorded") == 1
+        assert subscriber.read() == [kind, b"news", b"recorded"]

@@ -279,6 +279,11 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
         cx.reply.count(0);
         return Ok(After::Done);
     }
+    if channel != HELLO_CHANNEL
+        && let Some(redirection) = node.redirect_message(cx.worker, &cx.session.info, channel)
+    {
+        return Err(redirection);
+    }
     // A shorter message takes about as much as each subscription has already.
     if !shard && args.encoded_len() >= 512 {
         cx.reply.quota().take_with(|| {

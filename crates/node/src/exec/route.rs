@@ -217,6 +217,25 @@ impl Node {
         flags.is_some_and(|flags| !flags.compat && !flags.no_writes)
     }
 
+    /// With shards, only a master with slots logs a message, which routers' subscribers need after a failover. Any other node sends a
+    /// direct client to the owner of the channel's slot. A router finds such a master by itself.
+    pub(crate) fn redirect_message(
+        &self,
+        worker: &Worker,
+        client: &ClientInfo,
+        channel: &[u8],
+    ) -> Option<CommandError> {
+        let routes = worker.routes.as_deref().filter(|_| self.managed.is_on())?;
+        if client.is_router.load(Relaxed) || (!self.is_replica() && self.cluster.has_slots()) {
+            return None;
+        }
+        let query = Query { tls: self.uses_tls(client), ..Query::default() };
+        match routes.decide([key_hash_slot(channel)], query, || Found { here: 1, missing: 0 }) {
+            Decision::Refuse(redirect) => Some(self.redirection(routes, client, redirect)),
+            Decision::Serve => Some(CommandError::owned(Redirect::TryAgain.to_string())),
+        }
+    }
+
     /// A redirection as a client is told it.
     pub(crate) fn redirection(
         &self,
