@@ -348,6 +348,53 @@ def test_a_scan_waits_for_a_slot_whose_keys_are_on_two_nodes(world):
     assert len(scan(connection, cursor=cursor)) == 2
 
 
+@pytest.mark.parametrize("protocol", [2, pytest.param(3, marks=pytest.mark.full)])
+def test_on_other_servers_a_walk_is_refused_while_it_could_miss_keys(world, protocol):
+    cluster = OverCluster(world, kind="redis")
+    source, target = cluster.master, others(cluster.masters, cluster.master)[0]
+    spread, pinned = (select(cluster.router, database, proto=protocol) for database in (0, 1))
+    for connection in spread, pinned:
+        connection.command("MSET", TAG + "moved", 1, TAG + "stays", 1)
+    open_slot(SLOT, source, target)
+    source.cmd("MIGRATE", target.ip, target.port, "", 0, 30000, "KEYS", TAG + "moved", f"{{redoubt-db1}}{TAG}moved")
+    for connection in spread, pinned:
+        for line in "KEYS *", "DBSIZE", "FLUSHDB":
+            assert "TRYAGAIN Slots are moving" in str(connection.command(*line.split())), line
+        cursor = b"0"
+        while not isinstance(reply := connection.command("SCAN", cursor), str):
+            assert (cursor := reply[0]) != b"0"
+        assert reply.startswith("TRYAGAIN")
+    move_key_by_key(SLOT, source, target)
+    for connection in spread, pinned:
+        wait_until(lambda it=connection: it.command("DBSIZE") == 2, "the router knows the new owner")
+        assert len(connection.command("KEYS", "*")) == len(scan(connection)) == 2
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, pytest.param("redis", marks=pytest.mark.full)])
+def test_a_flushall_that_moving_keys_could_escape_says_so(world, kind):
+    cluster = OverCluster(world, kind=kind)
+    source, target, connection = cluster.master, others(cluster.masters, cluster.master)[0], select(cluster.router, 1)
+    assert connection.command("FLUSHALL") == b"OK"
+    open_slot(SLOT, source, target)
+    assert connection.command("FLUSHALL").startswith("PARTIAL")
+    move_key_by_key(SLOT, source, target)
+    wait_until(lambda: connection.command("FLUSHALL") == b"OK", "the router knows the new owner")
+
+
+def test_client_list_leaves_no_master_out(world):
+    router = OverCluster(world).router
+    clients = [router.raw() for _ in KEYS]
+    for client, key in zip(clients, KEYS, strict=True):
+        pipeline(client, f"GET {key}", f"CLIENT SETNAME {key}")
+    worker = select(router, 1)
+    pipeline(worker, "CLIENT SETNAME worker", "INFO")
+    for database in 0, 1:
+        listed = select(router, database).command("CLIENT", "LIST").decode()
+        assert all(f" name={key} " in listed for key in KEYS)
+        assert listed.count(" name=worker ") == (1 if database else 3)
+    assert b" name=worker " in worker.command("CLIENT", "LIST", "ID", worker.command("CLIENT", "ID"))
+
+
 @pytest.mark.parametrize("kind", [PRODUCT, pytest.param("redis", marks=pytest.mark.full)])
 def test_kill_reaches_the_busy_shard(world, kind):
     cluster = OverCluster(world, kind=kind, timeout=120000, lines=["busy-reply-threshold 10"])

@@ -13,7 +13,7 @@ use crate::{CommandRef, Node, Session};
 use stdx::MonoMs;
 
 /// None of these changes data, and their replies stay in the router.
-const ALLOWED: [&str; 13] = [
+const ALLOWED: [&str; 14] = [
     "asking",
     "client|caching",
     "client|no-evict",
@@ -21,6 +21,7 @@ const ALLOWED: [&str; 13] = [
     "client|setinfo",
     "client|setname",
     "client|tracking",
+    "cluster|nodes",
     "multi",
     "script|load",
     "script|show",

@@ -149,6 +149,20 @@ fn clients<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     lines.into_iter().flat_map(|line| [line, "\n"]).collect()
 }
 
+/// CLIENT LIST on a plain cluster, whose masters cannot tell which of their connections belong to one client. The first text is from
+/// the shard of a pinned database, which has all workers of its queues. Libraries count those by name, so their other lines are left out.
+pub fn connections(database: Database, texts: &[impl AsRef<str>]) -> String {
+    fn name(line: &str) -> Option<&str> {
+        line.split(' ').find_map(|it| it.strip_prefix("name=")).filter(|name| !name.is_empty())
+    }
+    let own = || texts.iter().take(1).flat_map(|text| text.as_ref().lines());
+    let listed =
+        BTreeSet::from_iter(own().filter_map(name).filter(|_| database != Database::Spread));
+    let others = texts.iter().skip(1).flat_map(|text| text.as_ref().lines());
+    let others = others.filter(|line| name(line).is_none_or(|name| !listed.contains(name)));
+    own().chain(others).flat_map(|line| [line, "\n"]).collect()
+}
+
 /// LATENCY LATEST: the newest entry of each event, with the highest maximum.
 fn latest_events(mut entries: Vec<&[u8]>) -> Option<Vec<u8>> {
     let name = |entry| frame::elements(entry).next();

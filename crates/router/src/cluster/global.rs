@@ -3,7 +3,7 @@
 use super::merge::Merge;
 use super::scan::{PAGE, Purpose, Scan};
 use super::sweep::{Goal, Sweeper};
-use super::{Part, Plan, SYNTAX, Scope, info};
+use super::{Part, Plan, SYNTAX, Scope, coverage, info};
 use crate::command::Command;
 use commands::numbered::KeyNames;
 use keyspace::Database;
@@ -48,7 +48,9 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         }
         "info" => (vec![Part::new(None, &words)], Merge::Info { missing: 0 }),
         "keys" if is_pinned => {
-            (vec![Part::pinned(database, command, args, false)], Merge::Strip(KeyNames::Shallow))
+            let parts = vec![Part::pinned(database, command, args, false)];
+            let plan = Plan { parts, merge: Merge::Strip(KeyNames::Shallow) };
+            return Ok(coverage::of_walk(scope, plan));
         }
         "keys" => return Ok(Sweeper::plan(scope, Goal::Keys { pattern: args[1].to_vec() })),
         "scan" => {
@@ -64,6 +66,12 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         }
         "dbsize" => return Ok(Sweeper::plan(scope, Goal::Size)),
         "randomkey" | "flushdb" => return Ok(without_help(scope, name)),
+        "flushall" => {
+            return Ok(coverage::of_flush(
+                scope,
+                Plan { parts: everywhere(), merge: Merge::First },
+            ));
+        }
         "script|kill" | "function|kill" => (to_live(scope, &words), Merge::Kill),
         // The shards share their functions, and one master answers once all have the change.
         // A node takes a repeated change for done, so that a replay succeeds. So it is asked first whether the client repeats one.
@@ -142,7 +150,7 @@ pub fn without_help(scope: Scope<'_>, name: &str) -> Plan {
             let is_correction = database == Database::Spread;
             let names = |slot| Part { is_correction, ..keys_in_slot(slot, "2147483647") };
             parts.extend(slots.into_iter().map(names));
-            Plan { parts, merge: Merge::Size }
+            coverage::of_walk(scope, Plan { parts, merge: Merge::Size })
         }
         "randomkey" => {
             parts.extend(database.slot().map(|slot| keys_in_slot(slot, PAGE)));

@@ -1,5 +1,6 @@
 //! Turns the replies to a plan's parts into the client's reply, or into the next plan.
 
+use super::coverage::Coverage;
 use super::scan::{Purpose, Scan};
 use super::sweep::{Goal, Sweeper};
 use super::transaction::{self, Placement};
@@ -61,6 +62,10 @@ pub enum Merge {
     /// The other shards' part of the INFO commands in a transaction.
     InfoInTransaction(transaction::Infos),
     Admin(admin::Merger),
+    /// CLIENT LIST on a plain cluster.
+    Connections,
+    /// The last replies show whether the others have covered all keys.
+    Covered(Box<Coverage>),
     /// A count of clients on all masters. Clients move when the owners of slots change, so it is then taken again.
     Recount {
         merge: Box<Merge>,
@@ -96,6 +101,9 @@ impl Merge {
     ) -> Merged {
         if let Merge::InfoInTransaction(infos) = &self {
             return infos.merge(scope, &replies).map_or(Merged::Unknown, Merged::Reply);
+        }
+        if let Merge::Covered(coverage) = self {
+            return coverage.settle(&mut replies).apply(scope, replies, is_write, random);
         }
         if let Merge::Recount { merge, owner_changes, command, args } = self {
             let is_stale = owner_changes != scope.owner_changes;
@@ -202,6 +210,7 @@ impl Merge {
             | Merge::IfChecked(_)
             | Merge::Sweep(_)
             | Merge::InfoInTransaction(_)
+            | Merge::Covered(_)
             | Merge::Recount { .. }
             | Merge::Transaction(_) => out = replies.swap_remove(0),
             Merge::Strip(names) => names.strip(database, &replies[0], &mut out),
@@ -227,6 +236,7 @@ impl Merge {
             }
             Merge::Union => out = frame::command(strings().collect::<BTreeSet<_>>()),
             Merge::Admin(merger) => out = merger.merge(&replies)?,
+            Merge::Connections => out = map_texts(&replies, |it| admin::connections(database, it))?,
             Merge::Keys => out = frame::command(keys().collect::<BTreeSet<_>>()),
             Merge::IfShared(_, refusal) => out = frame::error_reply(refusal),
             Merge::Size => {

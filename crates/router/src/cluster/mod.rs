@@ -4,6 +4,7 @@
 //! `docs/internals/databases.md` describes what the nodes do for the router's databases.
 
 pub mod admin;
+mod coverage;
 mod global;
 pub mod guard;
 mod hot_keys;
@@ -74,6 +75,8 @@ pub struct Part {
     pub is_correction: bool,
     /// With `--spread`, the command does without this shard if it is not serving. The part's reply is then [`SKIPPED`].
     pub is_optional: bool,
+    /// It is the router's own command, for which a Redoubt node neither needs the client's permission nor blames the client.
+    pub is_own: bool,
 }
 
 impl Part {
@@ -85,6 +88,7 @@ impl Part {
             needs_help: false,
             is_correction: false,
             is_optional: false,
+            is_own: false,
         }
     }
 
@@ -155,10 +159,17 @@ fn names_stored_key(command: &Command, args: &Args<'_>) -> bool {
             || positions().filter_map(|at| args.get(at)).any(is_stored))
 }
 
-/// With shards, the plan for a command that [counts clients](Command::counts_clients).
+/// The plan for a command that [counts clients](Command::counts_clients), unless [`route`] makes it.
 pub fn count(scope: Scope<'_>, command: &'static Command, args: &Args<'_>) -> Option<Plan> {
-    if !scope.has_shards || !command.counts_clients() || scope.topology.masters().is_empty() {
+    if !command.counts_clients() || scope.topology.masters().is_empty() {
         return None;
+    }
+    if !scope.has_shards {
+        // Each master of a plain cluster has its own client IDs, so a filter by ID is for the master that has told the client's.
+        let lists_all =
+            command.spec.name == "client|list" && !(2..args.len()).any(|at| args.is(at, "id"));
+        let parts = || global::to_live(scope, &Vec::from_iter(args.iter()));
+        return lists_all.then(|| Plan { parts: parts(), merge: Merge::Connections });
     }
     let Plan { parts, merge } = match command.kind {
         Kind::Global => global::plan(scope, command, args).ok()?,

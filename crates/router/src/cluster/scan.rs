@@ -5,7 +5,7 @@
 
 use super::global::shards;
 use super::merge::{Merge, Merged};
-use super::{Part, Plan, Scope};
+use super::{Part, Plan, Scope, coverage};
 use crate::frame;
 use commands::numbered::{unwrap_cursor, wrap_cursor};
 use keyspace::Database;
@@ -96,7 +96,7 @@ impl Scan {
         let cursor = if is_valid { cursor } else { 0 };
         let (shard, node_cursor) = ((cursor & FIELD) as usize, cursor >> (2 * FIELD_BITS));
         let scan = Scan { shard: Some((fingerprint, shard)), ..self };
-        scan.step(shards.get(shard).copied(), node_cursor.to_string())
+        coverage::of_walk(scope, scan.step(shards.get(shard).copied(), node_cursor.to_string()))
     }
 
     /// Whether earlier steps have removed keys.

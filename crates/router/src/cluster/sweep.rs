@@ -5,7 +5,7 @@
 
 use super::merge::{Merge, Merged, partial};
 use super::scan::{Purpose, Scan};
-use super::{Part, Plan, Scope, UNCONFINED, global};
+use super::{Part, Plan, Scope, UNCONFINED, coverage, global};
 use crate::frame;
 use commands::numbered::Sweep;
 use resp::OwnedArgs;
@@ -108,7 +108,8 @@ impl Sweeper {
         }
         Merged::Continue(match self.goal {
             Goal::Keys { pattern } => {
-                Plan { parts: global::to_each(scope, &[b"KEYS", &pattern[..]]), merge: Merge::Keys }
+                let parts = global::to_each(scope, &[b"KEYS", &pattern[..]]);
+                coverage::of_walk(scope, Plan { parts, merge: Merge::Keys })
             }
             Goal::Size => global::without_help(scope, "dbsize"),
             Goal::Flush => Scan::own(scope, Purpose::Flush { has_deleted }, 0),

@@ -93,6 +93,8 @@ pub struct Request {
     pub is_correction: bool,
     /// See [`Part::is_optional`].
     pub is_optional: bool,
+    /// See [`Part::is_own`].
+    pub is_own: bool,
     pub is_replay: bool,
     /// It is a script whose link was lost once.
     pub was_lost: bool,
@@ -208,6 +210,7 @@ impl Queue {
             needs_help: false,
             is_correction: false,
             is_optional: false,
+            is_own: false,
             is_replay: false,
             was_lost: false,
             redirect: None,
@@ -221,7 +224,7 @@ impl Queue {
         self.push(traits, part.slot, &part.bytes, part.replies, finish);
         let last = self.numbers().end - 1;
         (self[last].needs_help, self[last].is_correction) = (part.needs_help, part.is_correction);
-        self[last].is_optional = part.is_optional;
+        (self[last].is_optional, self[last].is_own) = (part.is_optional, part.is_own);
     }
 
     /// Queues a reply that needs no node.

@@ -287,6 +287,9 @@ impl Session {
         if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
             link.send_own(Setup::Ignore, &frame::command(["ASKING"]), 0);
         }
+        if request.is_own {
+            link.mark_own(0);
+        }
         let sent = Sent { number: link.number(replies, traits.is_write), offset: link.output_end };
         link.write(changed.as_deref().unwrap_or(self.queue.bytes(number)));
         link.last_request = number;

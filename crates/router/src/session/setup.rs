@@ -90,12 +90,19 @@ impl Link {
         self.send_or_hold(setup, bytes, Some(age_ms));
     }
 
+    /// Tells a Redoubt node that the next command is the router's own.
+    pub(super) fn mark_own(&mut self, age_ms: u64) {
+        if self.is_channel || self.offer.is_some() {
+            self.send_setup(Setup::Ignore, &lease::command("OWN", &[age_ms]));
+        }
+    }
+
     fn send_or_hold(&mut self, setup: Setup, bytes: &[u8], own_age_ms: Option<u64>) {
         if self.gate.is_closed {
             return self.gate.waiting.push((setup, bytes.to_vec(), own_age_ms));
         }
-        if let Some(age_ms) = own_age_ms.filter(|_| self.is_channel || self.offer.is_some()) {
-            self.send_setup(Setup::Ignore, &lease::command("OWN", &[age_ms]));
+        if let Some(age_ms) = own_age_ms {
+            self.mark_own(age_ms);
         }
         self.write(bytes);
         self.needs_header = true;
