@@ -110,3 +110,17 @@ def test_a_guarded_script_is_called_by_its_own_hash(world):
     move_key_by_key(SLOT, cluster.master, others(cluster.masters, cluster.master)[0])
     assert pipeline(connection, run, "SELECT 2", run) == [7, b"OK", 2]
     assert pipeline(connection, "SCRIPT FLUSH", run)[1].startswith("NOSCRIPT")
+
+
+def test_a_script_in_database_0_that_lists_or_flushes_keys_is_refused(world):
+    router = route(world, one_shard(world, "redis"))
+    spread, queue = router.raw(), select(router, 1)
+    queue.command("SET", "job", 1)
+    clear = "for _, key in ipairs(redis.pcall ( \"KEYS\", '*')) do redis.call('del', key) end"
+    for source in clear, "return redis.call('flushdb')":
+        for call in ("EVAL", source, 0), ("EVALSHA", spread.command("SCRIPT", "LOAD", source), 0):
+            assert "cannot list or flush" in spread.command(*call)
+            assert [spread.command("MULTI"), spread.command(*call)] == [b"OK", b"QUEUED"]
+            assert spread.command("EXEC").startswith("EXECABORT")
+    assert spread.command("EVAL", "return redis.call('hkeys', KEYS[1]), 'keys'", 1, "h") == []
+    assert queue.command("GET", "job") == b"1"

@@ -69,6 +69,35 @@ fn guarded(database: Database, source: &[u8]) -> Vec<u8> {
     [flags, PRELUDE.as_bytes(), &database.stored(b""), OPENING, code, b"\nend)())"].concat()
 }
 
+/// The reply to a script that [`walks_database`].
+pub const WALK_REFUSED: &str = "ERR Through the router, a script on a cluster cannot list or flush a database that spans the shards";
+
+/// Whether encoded commands run a script that spells out a call of KEYS, FLUSHDB or the like. In the spread database, which has no
+/// guard, that call would miss the other shards and reach the numbered databases of its own.
+pub fn walks_database<'a>(bytes: &'a [u8], source_of: impl Fn(&[u8]) -> Option<&'a [u8]>) -> bool {
+    frame::frames(bytes).any(|command| {
+        let mut words = frame::elements(command).filter_map(frame::string);
+        let (Some(name), Some(script)) = (words.next(), words.next()) else { return false };
+        let source = match &name.to_ascii_lowercase()[..] {
+            b"eval" | b"eval_ro" => Some(script),
+            b"evalsha" | b"evalsha_ro" => source_of(script),
+            _ => None,
+        };
+        source.is_some_and(calls_walk)
+    })
+}
+
+fn calls_walk(source: &[u8]) -> bool {
+    let first_argument = |at: usize| {
+        let rest = source[at + "call".len()..].trim_ascii_start().strip_prefix(b"(")?;
+        let (quote, rest) = rest.trim_ascii_start().split_first()?;
+        rest.split(|byte| byte == quote).next().filter(|_| b"'\"".contains(quote))
+    };
+    let walks = ["keys", "scan", "dbsize", "randomkey", "flushdb", "flushall"];
+    let mut called = memchr::memmem::find_iter(source, b"call").filter_map(first_argument);
+    called.any(|name| walks.iter().any(|walk| name.eq_ignore_ascii_case(walk.as_bytes())))
+}
+
 /// Encoded commands with each script guarded. `None` if only the node could confine one of them.
 pub fn rewrite<'a>(
     database: Database,

@@ -262,6 +262,16 @@ impl Session {
         link.follow_database(cx, database, self.state.database);
         link.database_number
             .take_if(|_| traits.kind == Kind::Reset && cx.settings.shape.has_shards());
+        let is_unguarded = traits.runs_script
+            && cx.settings.shape.is_cluster()
+            && database == keyspace::Database::Spread
+            && !(link.knows_databases || cx.settings.allows_unconfined_scripts);
+        if is_unguarded && {
+            let scripts = lock(&cx.common.scripts);
+            guard::walks_database(self.queue.bytes(number), |hash| scripts.source(hash))
+        } {
+            return self.queue.settle(number, &frame::error_reply(guard::WALK_REFUSED));
+        }
         let changed = if self.queue[number].needs_help && !link.knows_databases {
             let scripts = lock(&cx.common.scripts);
             let guarded = guard::rewrite(database, self.queue.bytes(number), |hash| {
