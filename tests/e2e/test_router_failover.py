@@ -94,7 +94,8 @@ def test_only_what_cannot_have_written_is_replayed(world, over):
     deployment = OVER[over](world)
     router, old = deployment.router, deployment.master
     reader, writer, mixed = clients = [router.raw() for _ in range(3)]
-    for connection in clients:
+    # The first read may be answered before the last command of its link's setup, which a write waits for.
+    for connection in clients * 2:
         assert connection.command("GET", TAG) is None
     old.pause()
     reader.send(encode("GET", TAG))
