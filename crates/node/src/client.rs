@@ -381,15 +381,18 @@ impl ClientInfo {
             true => self.redirect.load(Relaxed) as i64,
             false => -1,
         };
-        let buffers = self.buffers();
+        let (buffers, user) = (self.buffers(), String::from_utf8_lossy(&names.user));
+        // The client's own names are checked when it sets them. An address may be a socket's path.
+        let [addr, laddr, user] =
+            [&*self.addr, &*self.laddr, &*user].map(|it| stdx::within_line(it, &[' ']));
         format!(
             "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} \
              multi={} watch={} qbuf={} qbuf-free={} argv-mem={} multi-mem={} rbs={} rbp={} obl={} oll={} omem={} \
              tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={} \
              tot-net-in={} tot-net-out={} tot-cmds={}{}",
             self.public_id(),
-            self.addr,
-            self.laddr,
+            addr,
+            laddr,
             self.fd,
             names.name,
             self.age_secs(now),
@@ -413,7 +416,7 @@ impl ClientInfo {
             self.memory(),
             if self.omem.load(Relaxed) > 0 { "rw" } else { "r" },
             command,
-            String::from_utf8_lossy(&names.user),
+            user,
             redirect,
             self.resp.load(Relaxed),
             names.lib_name,

@@ -4,6 +4,7 @@ use crate::lock;
 use arc_swap::ArcSwap;
 use crossbeam_utils::CachePadded;
 use keyspace::DueKeys;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -227,6 +228,16 @@ pub struct Stats {
 
 /// Codes kept apart in INFO errorstats.
 const ERROR_CODES_MAX: usize = 128;
+/// Source: redis 7.0 `networking.c:afterErrorReply`.
+const ERROR_CODE_BYTES_MAX: usize = 30;
+
+/// The code under which an error counts: its first word, if that is short and more follows. A script chooses the whole text.
+pub(crate) fn error_code(text: &str) -> Cow<'_, str> {
+    match text.bytes().take(ERROR_CODE_BYTES_MAX + 1).position(|byte| b" \r\n".contains(&byte)) {
+        None | Some(0) => "ERR".into(),
+        Some(end) => resp::info::shown_name(&text[..end]),
+    }
+}
 
 impl Stats {
     /// Each worker's own counters.
@@ -321,15 +332,15 @@ impl Stats {
             .fold(0, u64::wrapping_add)
     }
 
-    /// Counts an error reply by its first word.
+    /// Counts an error reply by its [`error_code`].
     pub fn count_error(&self, text: &str) {
         self.total_errors.fetch_add(1, Relaxed);
-        let code = text.split(' ').next().unwrap_or("ERR");
+        let code = error_code(text);
         let mut errors = lock(&self.errors);
-        if let Some(count) = errors.get_mut(code) {
+        if let Some(count) = errors.get_mut(&*code) {
             *count += 1;
         } else if errors.len() < ERROR_CODES_MAX {
-            errors.insert(code.to_string(), 1);
+            errors.insert(code.into_owned(), 1);
         }
     }
 

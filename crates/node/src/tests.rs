@@ -15,3 +15,4 @@ mod scripts;
 mod slot_moves;
 mod streams;
 mod transactions;
+mod user_text;

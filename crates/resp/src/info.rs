@@ -1,7 +1,15 @@
 //! Typed status fields, and their text form in an INFO reply.
+//!
+//! Invariant: each field is one line, and each field of a record is one pair, whatever their names and values hold.
 
 use std::borrow::Cow;
 use std::fmt::{self, Display};
+use stdx::within_line;
+
+/// A name as INFO shows it. Readers split a line at its first `:`, and take `#` for a section's title.
+pub fn shown_name(name: &str) -> Cow<'_, str> {
+    within_line(name, &[':', '#', ' ', '\t'])
+}
 
 /// The name of a field.
 pub type Name = Cow<'static, str>;
@@ -47,9 +55,11 @@ impl Display for Value {
             Value::Outcome(ok) => f.write_str(if *ok { "ok" } else { "err" }),
             Value::Float(n, decimals) => write!(f, "{n:.decimals$}"),
             Value::Percent(n) => write!(f, "{n:.2}%"),
-            Value::Text(text) => f.write_str(text),
+            Value::Text(text) => f.write_str(&within_line(text, &[])),
             Value::Record(fields) => {
                 fields.0.iter().enumerate().try_for_each(|(at, (name, value))| {
+                    let (name, value) = (within_line(name, &[',', '=']), value.to_string());
+                    let value = within_line(&value, &[',']);
                     write!(f, "{}{name}={value}", if at == 0 { "" } else { "," })
                 })
             }
@@ -92,6 +102,22 @@ impl Fields {
 
 impl Display for Fields {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(name, value)| write!(f, "{name}:{value}\r\n"))
+        self.0.iter().try_for_each(|(name, value)| write!(f, "{}:{value}\r\n", shown_name(name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Fields;
+
+    #[test]
+    fn no_character_adds_a_line_a_field_or_a_pair() {
+        let text = "a\r\n# b:c,d=e\u{85}\u{2028}\x1c\tf";
+        let fields =
+            Fields::default().with(text, text).with("r", Fields::default().with(text, text));
+        assert_eq!(
+            fields.to_string(),
+            "a____b_c,d=e____f:a__# b:c,d=e___\tf\r\nr:a__# b:c_d_e___\tf=a__# b:c_d=e___\tf\r\n"
+        );
     }
 }

@@ -126,7 +126,7 @@ pub fn routine(level: u8, routine: Routine, text: &str) {
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let text = text.replace(['\n', '\r'], " ");
-        let text = text.replace(|c: char| c.is_control() && c != '\t', "?");
+        let text = text.replace(stdx::breaks_line, "?");
         if let Some(system) = log.system.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             let is_dropped = !system.send(level, now.as_secs() as i64, &text);
             DROPPED_BY_SYSTEM.fetch_add(is_dropped.into(), Ordering::Relaxed);

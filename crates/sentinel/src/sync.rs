@@ -585,16 +585,13 @@ pub(crate) fn fields(c: &Core, m: &Master) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// The lines that INFO gains.
-pub(crate) fn info(sentinel: &Sentinel) -> String {
+/// Adds the fields of sync mode to INFO.
+pub(crate) fn info(sentinel: &Sentinel, out: &mut resp::info::Fields) {
     let count = |holds: fn(&Core, &Master) -> bool| {
         sentinel.masters.values().filter(|m| holds(&sentinel.c, m)).count()
     };
-    match count(is_shown) {
-        0 => String::new(),
-        groups => format!(
-            "sentinel_sync_groups:{groups}\r\nsentinel_sync_voting:{}\r\n",
-            count(is_seated)
-        ),
+    if let groups @ 1.. = count(is_shown) {
+        out.add("sentinel_sync_groups", groups);
+        out.add("sentinel_sync_voting", count(is_seated));
     }
 }

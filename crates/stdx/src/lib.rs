@@ -34,7 +34,10 @@ pub use slot::{
     NUMBERED_PREFIX, PINNED_0_PREFIX, SLOTS, STORED_NAMES_CLIENT, key_hash_slot, pinned_slot,
 };
 pub use spliced::{Pieces, Spliced, extend_after};
-pub use text::{counted, human_bytes, password_hash, plural, printable, shell_word, show_spread};
+pub use text::{
+    breaks_line, counted, human_bytes, password_hash, plural, printable, shell_word, show_spread,
+    within_line,
+};
 pub use time::{MonoMs, UnixMs};
 pub use views::{CANONICAL_VIEW, ViewAddrs, is_view_name, parse_host_port, show_host_port};
 

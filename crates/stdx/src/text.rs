@@ -1,6 +1,18 @@
 //! Texts that several crates must write in the same way.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
+
+/// Whether a character may end a line for some reader, or steer a terminal. Python's `splitlines` ends lines at Unicode's separators too.
+pub fn breaks_line(c: char) -> bool {
+    (c.is_control() && c != '\t') || matches!(c, '\u{2028}' | '\u{2029}')
+}
+
+/// Text as a part of one line, which has these separators: they become `_`, as does whatever [`breaks_line`].
+pub fn within_line<'a>(text: &'a str, separators: &[char]) -> Cow<'a, str> {
+    let is_reserved = |c| breaks_line(c) || separators.contains(&c);
+    if text.contains(is_reserved) { text.replace(is_reserved, "_").into() } else { text.into() }
+}
 
 /// Text from a peer as one line that is safe for a terminal: control characters are escaped.
 pub fn printable(text: &str) -> String {

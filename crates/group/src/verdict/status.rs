@@ -157,6 +157,7 @@ impl Status {
             vec![(STATE, self.state.as_str().into()), (MACHINES, self.machines.to_string())];
         for (name, severity) in LISTS {
             let found = self.of(severity).map(|it| format!("{}: {}", it.code, it.public_text()));
+            let found = found.map(|it| it.replace('\t', " "));
             fields.push((name, Vec::from_iter(found).join("\t")));
         }
         fields

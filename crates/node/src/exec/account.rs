@@ -247,7 +247,7 @@ impl Node {
             unix_us / 1_000_000,
             unix_us % 1_000_000,
             session.db,
-            peer
+            stdx::within_line(&peer, &[])
         );
         for arg in redacted(command, args) {
             line.push(' ');

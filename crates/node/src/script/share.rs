@@ -17,7 +17,7 @@
 use super::host::{ScriptHost, look_at_clock};
 use crate::exec::{Timing, is_slow};
 use crate::registry::{CommandRef, Run};
-use crate::stats::{Counts, bump, lower};
+use crate::stats::{Counts, bump, error_code, lower};
 use crate::{Now, lock};
 use commands::{Flags, KeyFlags, keys_of};
 use resp::{Args, OwnedArgs};
@@ -152,8 +152,8 @@ impl ScriptHost<'_, '_> {
     pub(super) fn count_error(&mut self, text: &str) {
         self.node.stats.count_error(text);
         let Some(shared) = &mut self.shared else { return };
-        let code = text.split(' ').next().unwrap_or("ERR");
-        match shared.errors.iter_mut().find(|(known, _)| known == code) {
+        let code = error_code(text);
+        match shared.errors.iter_mut().find(|(known, _)| *known == code) {
             Some((_, count)) => *count += 1,
             None => shared.errors.push((code.to_string(), 1)),
         }

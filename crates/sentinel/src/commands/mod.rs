@@ -400,7 +400,7 @@ impl Sentinel {
 
     fn info_section(&self, seen: Seen<'_>) -> String {
         let c = &self.c;
-        let mut text = format!("# Sentinel\r\n{}", self.counters());
+        let mut fields = self.counters();
         for (index, m) in self.masters.values().enumerate() {
             let status = if m.o_down.is_some() {
                 "odown"
@@ -410,17 +410,18 @@ impl Sentinel {
                 "ok"
             };
             let (host, port) = c.told(&m.node.addr, &m.node.views, seen);
-            text.push_str(&format!(
-                "master{index}:name={},status={status},address={host}:{port},slaves={},sentinels={}\r\n",
-                m.name,
-                m.replicas.len(),
-                m.peers.len() + 1
-            ));
+            let master = resp::info::Fields::default()
+                .with("name", &m.name)
+                .with("status", status)
+                .with("address", format!("{host}:{port}"))
+                .with("slaves", m.replicas.len())
+                .with("sentinels", m.peers.len() + 1);
+            fields.add(format!("master{index}"), master);
         }
-        text.push_str(&crate::sync::info(self));
+        crate::sync::info(self, &mut fields);
         if let Some(views) = c.views.as_ref().filter(|views| !views.is_empty()) {
-            text.push_str(&format!("announced_views:{views}\r\n"));
+            fields.add("announced_views", views.to_string());
         }
-        text
+        format!("# Sentinel\r\n{fields}")
     }
 }
