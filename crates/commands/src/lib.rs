@@ -30,7 +30,7 @@ pub mod testkit;
 pub use ctx::{Block, CommandResult, Ctx, Effect, Env};
 pub use error::CommandError;
 pub use family::common::scan_reply;
-pub use family::sort::{KeysInTurns, LongSort};
+pub use family::sort::LongSort;
 pub use family::stream::no_group_to_read;
 pub use spec::{
     AclCategories, Begin, Command, CommandSpec, DataFn, Find, Flags, Group, KeyFlags, KeyList,

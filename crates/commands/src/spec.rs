@@ -50,9 +50,9 @@ bitflags::bitflags! {
         const SENTINEL = 1 << 19;
         /// Keys can't be told from the table alone.
         const MOVABLE_KEYS = 1 << 20;
-        /// Ours: takes every stripe, since it changes the whole keyspace.
+        /// Ours: takes every stripe, since it changes the whole keyspace or reads it at one moment.
         const ALL_STRIPES = 1 << 21;
-        /// Ours: takes no stripe at start; walks them one at a time (KEYS, SCAN, RANDOMKEY).
+        /// Ours: finds keys by itself. Without `ALL_STRIPES` it takes the stripes one at a time, as SCAN does.
         const WALKS = 1 << 22;
         /// May come without keys although the key specs find some (EVAL).
         const NO_MANDATORY_KEYS = 1 << 23;

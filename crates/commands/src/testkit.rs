@@ -4,9 +4,7 @@
 //! Replies are compared as readable text: the bytes with each line end shown as one blank, so `GET`
 //! of `ab` is `$2 ab`.
 
-use crate::{
-    Block, Command, CommandError, CommandSpec, Ctx, DataFn, Effect, Env, Flags, KeysInTurns,
-};
+use crate::{Block, Command, CommandSpec, Ctx, DataFn, Effect, Env, Flags};
 use keyspace::{
     Change, Changes, EventClass, ExpireRule, KeyOptions, Keys, Keyspace, MemoryPolicy, StripeBy,
     StripeMask,
@@ -129,12 +127,11 @@ impl Kit {
         };
         assert_eq!(keys.db, self.db, "a command comes back to its database");
         let changes = keys.finish();
-        if let Effect::Sort(sort) = &effect {
-            let mut turns = Turns(self);
-            if let Err(error) = sort.run(&args.as_args(), &mut turns, &mut reply) {
-                reply = Reply::new(self.protocol);
-                reply.error(error.text());
-            }
+        if let Effect::Sort(sort) = &effect
+            && let Err(error) = sort.run(&args.as_args(), &mut reply)
+        {
+            reply = Reply::new(self.protocol);
+            reply.error(error.text());
         }
         Outcome::new(&args, reply, effect, changes)
     }
@@ -178,17 +175,6 @@ impl Kit {
             assert_eq!(outcome.events.join(", "), *expected, "events of {line}");
             assert_eq!(outcome.changes.dirty, *dirty, "changes of {line}");
         }
-    }
-}
-
-/// The second half of a long SORT: it holds stripes for moments only.
-struct Turns<'a>(&'a Kit);
-
-impl KeysInTurns for Turns<'_> {
-    fn with_keys(&mut self, look: &mut dyn FnMut(&mut Keys<'_>)) -> Result<(), CommandError> {
-        let space = &self.0.space;
-        look(&mut Keys::new(space.hold(space.all()), self.0.db, self.0.options));
-        Ok(())
     }
 }
 

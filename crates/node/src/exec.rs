@@ -35,7 +35,7 @@ use crate::stats::bump;
 use crate::tracking::Own;
 use crate::{After, Mode, Node, NodeCtx, Session, Worker};
 use commands::{CommandError, Ctx, Effect, Flags};
-use keyspace::{ExpireRule, KeyOptions, Keys, Obstacle, Place};
+use keyspace::{ExpireRule, KeyOptions, Keys, Obstacle, Place, StripeMask};
 use replication::Targets;
 use resp::{Args, Reply};
 use std::sync::atomic::Ordering::Relaxed;
@@ -390,6 +390,8 @@ impl Node {
                 Ok(held)
             } else if command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
                 self.hold_for_script(worker, session, command, args, options, from_master)
+            } else if let Some(slot) = numbered::walked_slot(&session.info, command) {
+                self.lock_stripes(worker, StripeMask::of(self.keyspace.stripe_of_slot(slot)), false)
             } else {
                 let waits = from_master || session.importing;
                 self.hold_for(worker, session.db, command, args, options, waits)

@@ -17,7 +17,7 @@ pub(crate) use command::{forget_events, run as run_command, select};
 pub(crate) use flush::mark as mark_flush;
 pub(crate) use reach::{permitted_pinned, shown_pinned, spares_pinned};
 pub(crate) use script::{refuse_in_script, strip_reply};
-pub(crate) use walk::{confinement, flush_spread, run as run_confined, sweep};
+pub(crate) use walk::{confinement, flush_spread, run as run_confined, sweep, walked_slot};
 pub(crate) use watches::{Claim, Watches};
 
 use crate::registry::CommandRef;

@@ -16,14 +16,14 @@ use crate::{
     AclCategories, Begin, Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect,
     Find, Flags, Group, KeyFlags, KeyList, KeySpec, at,
 };
-use keyspace::EventClass;
-use long::{AtOnce, Elements, LONG, SLICE, try_with_keys};
+use keyspace::{EventClass, Keys};
+use long::{Elements, LONG};
 use lookup::{Pattern, number_of};
 use resp::{Args, OwnedArgs, Quota, Reply};
 use std::cmp::Ordering;
 use structures::{List, Value, ValueRef};
 
-pub use long::{KeysInTurns, LongSort};
+pub use long::LongSort;
 
 /// The commands of this family.
 pub const TABLE: &[&Command<DataFn>] = &[&SORT, &SORT_RO];
@@ -47,6 +47,8 @@ const STORE_KEY: KeySpec = unknown(
     "For the optional STORE keyword. It is marked 'unknown' because the keyword can appear anywhere \
      in the argument array",
 );
+/// Elements in each RPUSH that stands for a stored list in the log.
+const PUSHED_ELEMENTS: usize = 256;
 const COMPLEXITY: &str = "O(n+m*log(m)) for m elements, n of them returned";
 
 /// SORT key [BY pattern] [LIMIT offset count] [GET pattern …] [ASC|DESC] [ALPHA] [STORE destination]
@@ -218,19 +220,17 @@ fn sort(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, may_store: bool) -> CommandResul
     let (key, mut request) =
         (args.at(1), Request::parse(args, may_store, ctx.env.reads_every_key)?);
     let (elements, is_set) = load(ctx, key, &request)?;
-    let Some(dest) = request.store else {
-        let sort = LongSort { elements, is_set, in_script: ctx.env.in_script };
-        if sort.elements.len() > LONG && ctx.env.may_block {
-            return Ok(Effect::Sort(Box::new(sort)));
-        }
-        sort.run(args, &mut AtOnce(ctx.keys), ctx.reply)?;
-        return Ok(Effect::None);
-    };
-    if is_set {
+    if is_set && (request.store.is_some() || ctx.env.in_script) {
         request.fix_order();
     }
-    let wanted =
-        wanted(elements.texts(), is_set, &request, &mut AtOnce(ctx.keys), ctx.reply.quota())?;
+    let Some(dest) = request.store else {
+        if elements.len() > LONG && ctx.env.may_block && !has_pattern(args) {
+            return Ok(Effect::Sort(Box::new(LongSort { elements, is_set })));
+        }
+        answer(&elements, is_set, &request, Some(ctx.keys), ctx.reply)?;
+        return Ok(Effect::None);
+    };
+    let wanted = wanted(elements.texts(), is_set, &request, Some(ctx.keys), ctx.reply.quota())?;
     // Redis leaves elements with equal texts for weights in the order of its table.
     let by_chance = request.alpha
         && request.by.is_some()
@@ -244,12 +244,26 @@ fn sort(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, may_store: bool) -> CommandResul
     Ok(effect)
 }
 
+/// Writes the reply of a SORT without STORE. It needs `keys` only if a pattern names some.
+fn answer(
+    elements: &Elements,
+    is_set: bool,
+    request: &Request<'_>,
+    mut keys: Option<&mut Keys<'_>>,
+    reply: &mut Reply,
+) -> Result<(), CommandError> {
+    reply.allow_cut();
+    reply.quota().take(elements.len() * size_of::<&[u8]>())?;
+    let wanted = wanted(elements.texts(), is_set, request, keys.as_deref_mut(), reply.quota())?;
+    show(reply, &wanted, &request.get, keys)
+}
+
 /// The elements that the request asks for, in order.
 fn wanted<'e>(
     elements: Vec<&'e [u8]>,
     is_set: bool,
     request: &Request<'_>,
-    keys: &mut dyn KeysInTurns,
+    keys: Option<&mut Keys<'_>>,
     quota: &mut Quota,
 ) -> Result<Vec<&'e [u8]>, CommandError> {
     if request.unsorted && !is_set {
@@ -318,7 +332,7 @@ fn in_order<'e>(
     is_set: bool,
     request: &Request<'_>,
     (first, count): (usize, usize),
-    keys: &mut dyn KeysInTurns,
+    keys: Option<&mut Keys<'_>>,
     quota: &mut Quota,
 ) -> Result<Vec<&'e [u8]>, CommandError> {
     let whole = request.store.is_some();
@@ -347,36 +361,27 @@ fn in_order<'e>(
 fn weighed<'e>(
     elements: &[&'e [u8]],
     request: &Request<'_>,
-    keys: &mut dyn KeysInTurns,
+    mut keys: Option<&mut Keys<'_>>,
     quota: &mut Quota,
 ) -> Result<Vec<Item<'e>>, CommandError> {
     quota.take(elements.len() * size_of::<Item<'_>>())?;
     let by = request.by.map(Pattern::new);
     let (mut wrong, mut items) = (false, Vec::with_capacity(elements.len()));
-    for slice in elements.chunks(SLICE) {
-        let mut weigh = |value: Option<Option<Vec<u8>>>, element: &'e [u8]| {
-            let weight = match (request.alpha, value) {
-                (true, None) => Weight::Own,
-                (true, Some(text)) => Weight::Text(text),
-                (false, Some(None)) => Weight::Number(0.0),
-                (false, value) => {
-                    let text = value.flatten();
-                    let number = number_of(text.as_deref().unwrap_or(element));
-                    wrong |= number.is_none();
-                    Weight::Number(number.unwrap_or(0.0))
-                }
-            };
-            items.push(Item { element, weight });
+    for &element in elements {
+        let value =
+            by.as_ref().map(|by| by.value(keys.as_deref_mut(), element, quota)).transpose()?;
+        let weight = match (request.alpha, value) {
+            (true, None) => Weight::Own,
+            (true, Some(text)) => Weight::Text(text),
+            (false, Some(None)) => Weight::Number(0.0),
+            (false, value) => {
+                let text = value.flatten();
+                let number = number_of(text.as_deref().unwrap_or(element));
+                wrong |= number.is_none();
+                Weight::Number(number.unwrap_or(0.0))
+            }
         };
-        match &by {
-            None => slice.iter().for_each(|element| weigh(None, element)),
-            Some(by) => try_with_keys(keys, |keys| {
-                for element in slice {
-                    weigh(Some(by.value(keys, element, quota)?), element);
-                }
-                Ok(())
-            })?,
-        }
+        items.push(Item { element, weight });
     }
     match wrong {
         true => Err(CommandError::new("ERR One or more scores can't be converted into double")),
@@ -405,29 +410,23 @@ fn show(
     reply: &mut Reply,
     elements: &[&[u8]],
     get: &[&[u8]],
-    keys: &mut dyn KeysInTurns,
+    mut keys: Option<&mut Keys<'_>>,
 ) -> Result<(), CommandError> {
     let patterns: Vec<Pattern<'_>> = get.iter().map(|get| Pattern::new(get)).collect();
     if patterns.is_empty() {
         reply.expect_result(|| elements.iter().map(|it| it.len() + crate::size::FRAME).sum());
     }
     reply.array(elements.len() * patterns.len().max(1));
-    for slice in elements.chunks(SLICE) {
+    for element in elements {
         if patterns.is_empty() {
-            slice.iter().for_each(|element| reply.bulk(element));
-        } else {
-            try_with_keys(keys, |keys| {
-                for (element, pattern) in
-                    slice.iter().flat_map(|e| patterns.iter().map(move |p| (e, p)))
-                {
-                    match pattern.value(keys, element, reply.quota())? {
-                        Some(value) => reply.bulk(&value),
-                        None => reply.null(),
-                    }
-                    reply.check()?;
-                }
-                Ok(())
-            })?;
+            reply.bulk(element);
+        }
+        for pattern in &patterns {
+            match pattern.value(keys.as_deref_mut(), element, reply.quota())? {
+                Some(value) => reply.bulk(&value),
+                None => reply.null(),
+            }
+            reply.check()?;
         }
     }
     Ok(())
@@ -449,7 +448,7 @@ fn store_list(
             list.push_back(element, limits);
         }
         for pattern in &patterns {
-            let value = pattern.value(ctx.keys, element, quota)?.unwrap_or_default();
+            let value = pattern.value(Some(ctx.keys), element, quota)?.unwrap_or_default();
             quota.take(value.len())?;
             list.push_back(&value, limits);
         }
@@ -470,7 +469,10 @@ fn as_pushes(ctx: &mut Ctx<'_, '_>, dest: &[u8]) -> Effect {
         let mut elements = list.iter();
         while elements.len() > 0 {
             let mut push = OwnedArgs::from_parts(&[b"RPUSH", dest]);
-            elements.by_ref().take(SLICE).for_each(|it| it.elem().with(|text| push.push(text)));
+            elements
+                .by_ref()
+                .take(PUSHED_ELEMENTS)
+                .for_each(|it| it.elem().with(|text| push.push(text)));
             commands.push(push);
         }
     }

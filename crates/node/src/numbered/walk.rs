@@ -8,7 +8,7 @@ use crate::{ClientInfo, Node};
 use cluster::{Redirect, Routes};
 use commands::args::{ScanKind, ScanOptions, cursor};
 use commands::numbered::{Sweep, is_about_database, unwrap_cursor, wrap_cursor};
-use commands::{CommandError, CommandResult, Ctx, Effect};
+use commands::{CommandError, CommandResult, Ctx, Effect, Flags};
 use keyspace::{Database, DbStripe, ExpireRule, KeyOptions, SLOTS};
 use resp::{Args, NoMemory, OwnedArgs, Reply, ReplyMark};
 use structures::Entry;
@@ -19,8 +19,8 @@ const MARK_BITS: u32 = 16;
 const UNLINK_KEYS: usize = 1000;
 /// Keys after which a step of a cluster client's FLUSHDB ends.
 const FLUSHED_KEYS: usize = 10_000;
-/// Keys that one step of a sweep looks at: for KEYS and DBSIZE, and for FLUSHDB, which deletes them.
-const SWEPT_KEYS: [&[u8]; 2] = [b"10000", b"1000"];
+/// Keys that one step of a sweep for FLUSHDB looks at. KEYS and DBSIZE take a whole run of slots in one step, to see one moment.
+const SWEPT_KEYS: usize = 1000;
 /// What a copy of a name takes besides its bytes.
 const NAME_BYTES: usize = 16;
 
@@ -59,6 +59,13 @@ pub(crate) fn confinement(
         }
         Database::Pinned(_) => is_about_database(command.spec),
     })
+}
+
+/// The only slot that this command reads, if it walks a pinned database. It need not hold up the other stripes.
+#[inline]
+pub(crate) fn walked_slot(client: &ClientInfo, command: CommandRef) -> Option<u16> {
+    let walks = command.spec.flags.contains(Flags::WALKS) && is_about_database(command.spec);
+    if walks { client.numbered.database()?.slot() } else { None }
 }
 
 /// Runs such a command. It was admitted under these routes, in this era.
@@ -348,17 +355,10 @@ impl Walk<'_, '_, '_> {
         args: &Args<'_>,
     ) -> Result<(), CommandError> {
         let pattern = if name == "keys" { args.at(1) } else { b"*" };
-        let words = [
-            b"SCAN",
-            &b"0"[..],
-            b"MATCH",
-            pattern,
-            b"COUNT",
-            SWEPT_KEYS[usize::from(name == "scan")],
-        ];
-        let words = OwnedArgs::from_parts(&words);
+        let words = OwnedArgs::from_parts(&[b"SCAN", &b"0"[..], b"MATCH", pattern]);
         self.ctx.reply.array(2);
         let (mut page, mut counted) = (Page::new(&words.as_args(), self.ctx.reply)?, 0);
+        page.options.count = if name == "scan" { SWEPT_KEYS } else { usize::MAX };
         // Admission has judged the first slot.
         loop {
             let (slot, is_open) = (at.slot, routes.moving(at.slot));

@@ -49,11 +49,13 @@ fn a_long_sort_has_two_halves() {
     let line = "sort l by w* limit 0 1 get g* get #";
     assert_eq!(send(&mut kit, &mut session, line), (found.clone(), true));
     assert_eq!(send(&mut kit, &mut session, "sort few"), ("*2 $1 1 $1 2".into(), false));
+    let sorted = ("*2 $1 0 $1 1".to_string(), true);
+    assert_eq!(send(&mut kit, &mut session, "sort l limit 0 2 get #"), sorted);
     // Counted once, and with one error.
     let (error, again) = send(&mut kit, &mut session, "sort l by g* limit 0 1");
     assert!(again && error.starts_with("-ERR One or more scores"), "{error}");
     let stats = kit.text("info commandstats");
-    assert!(stats.contains("cmdstat_sort:calls=3,") && stats.contains("failed_calls=1"), "{stats}");
+    assert!(stats.contains("cmdstat_sort:calls=4,") && stats.contains("failed_calls=1"), "{stats}");
     // Together with others it is one moment.
     kit.check(&[("multi", "+OK"), (line, "+QUEUED"), ("exec", &format!("*1 {found}"))]);
     let script = "eval \"return redis.call('sort', 'l', 'limit', '0', '1')\" 1 l";

@@ -1,7 +1,7 @@
-//! Commands that walk over a whole database, one stripe at a time.
+//! Commands that walk over a whole database.
 //!
-//! They hold no stripe when they start and one at a time later, so what they see is atomic for each
-//! stripe only; a key that is there all the time is seen, as Redis promises for SCAN.
+//! KEYS, DBSIZE and RANDOMKEY hold every stripe, so they see one moment. SCAN holds one stripe at a time, and sees every key that
+//! exists from its first call to its last.
 
 use crate::args::{ScanKind, ScanOptions};
 use crate::cursors::Cursors;
@@ -13,6 +13,8 @@ use keyspace::{DbStripe, ExpireRule};
 use resp::Args;
 use stdx::glob_match;
 use structures::Entry;
+
+const ONE_MOMENT: Flags = Flags::WALKS.union(Flags::ALL_STRIPES);
 
 /// Whether a walk sees this entry: those whose time has come are left to the expiry cycle.
 fn visible(ctx: &Ctx<'_, '_>, pattern: &[u8]) -> impl Fn(&Entry) -> bool + use<> {
@@ -32,7 +34,7 @@ fn size(db: &DbStripe, shown: Option<&[u16]>) -> usize {
 /// KEYS pattern
 pub const KEYS: Command<DataFn> = Command::new(
     CommandSpec::new("keys", 2, Group::Generic)
-        .flags(READ.union(Flags::WALKS))
+        .flags(READ.union(ONE_MOMENT))
         .acl(AclCategories::DANGEROUS)
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .doc("O(n) for n keys of the database", "Returns all keys whose names match a pattern."),
@@ -44,15 +46,11 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let (db, visible, reply) = (ctx.keys.db, visible(ctx, pattern), &mut *ctx.reply);
     let mark = reply.mark();
     let mut count = 0;
-    for index in 0..ctx.keys.space().stripes() {
-        ctx.keys.with_stripe(index, |stripe| {
-            for entry in stripe.db(db).table().iter() {
-                if (pattern == b"*" || glob_match(pattern, entry.key(), false)) && visible(entry) {
-                    reply.bulk(entry.key());
-                    count += 1;
-                }
-            }
-        });
+    for entry in ctx.keys.held().each().flat_map(|stripe| stripe.db(db).table().iter()) {
+        if (pattern == b"*" || glob_match(pattern, entry.key(), false)) && visible(entry) {
+            reply.bulk(entry.key());
+            count += 1;
+        }
     }
     reply.array_at(mark, count);
     Ok(Effect::None)
@@ -117,7 +115,7 @@ fn of_type(entry: &Entry, options: &ScanOptions<'_>) -> bool {
 /// RANDOMKEY
 pub const RANDOMKEY: Command<DataFn> = Command::new(
     CommandSpec::new("randomkey", 1, Group::Generic)
-        .flags(READ.union(Flags::WALKS))
+        .flags(READ.union(ONE_MOMENT))
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"])
         .doc("O(1)", "Returns a random key of the database."),
     randomkey,
@@ -128,43 +126,23 @@ const RANDOM_TRIES: u32 = 100;
 
 fn randomkey(ctx: &mut Ctx<'_, '_>, _: &Args<'_>) -> CommandResult {
     let (db, visible, rng) = (ctx.keys.db, visible(ctx, b""), &mut *ctx.rng);
-    for _ in 0..RANDOM_TRIES {
-        let mut sizes = Vec::with_capacity(ctx.keys.space().stripes());
-        ctx.keys.each_stripe(|stripe| {
-            sizes.push(size(stripe.db(db), ctx.env.shown_pinned.as_deref()) as u64)
-        });
-        let total: u64 = sizes.iter().sum();
-        if total == 0 {
-            ctx.reply.null();
-            return Ok(Effect::None);
-        }
-        // Each key of any stripe with the same chance.
-        let mut nth = rng.below(total);
-        let chosen = sizes.iter().position(|&size| {
-            let here = nth < size;
-            if !here {
-                nth -= size;
-            }
-            here
-        });
-        let key = ctx.keys.with_stripe(chosen.unwrap_or(0), |stripe| {
-            let entry = stripe.db(db).table().random(rng).filter(|entry| visible(entry))?;
-            Some(entry.key().to_vec())
-        });
-        if let Some(key) = key {
-            ctx.reply.bulk(&key);
-            return Ok(Effect::None);
-        }
-    }
-    let mut key = None;
-    ctx.keys.each_stripe(|stripe| {
-        if key.is_none() {
-            let entry = stripe.db(db).table().iter().find(|entry| visible(entry));
-            key = entry.map(|entry| entry.key().to_vec());
-        }
-    });
-    match key {
-        Some(key) => ctx.reply.bulk(&key),
+    let shown = ctx.env.shown_pinned.as_deref();
+    let parts = ctx.keys.held().each().map(|stripe| stripe.db(db));
+    let parts = Vec::from_iter(parts.map(|it| (it.table(), size(it, shown))).filter(|it| it.1 > 0));
+    let total: usize = parts.iter().map(|(_, size)| size).sum();
+    // Each key of any stripe has the same chance.
+    let mut draw = || {
+        let (nth, mut before) = (rng.below(total as u64) as usize, 0);
+        let (table, _) = parts.iter().find(|(_, size)| {
+            before += size;
+            nth < before
+        })?;
+        table.random(rng)
+    };
+    let drawn = (0..if total > 0 { RANDOM_TRIES } else { 0 }).filter_map(|_| draw());
+    let all = parts.iter().flat_map(|(table, _)| table.iter());
+    match drawn.chain(all).find(|entry| visible(entry)) {
+        Some(entry) => ctx.reply.bulk(entry.key()),
         None => ctx.reply.null(),
     }
     Ok(Effect::None)
@@ -173,7 +151,7 @@ fn randomkey(ctx: &mut Ctx<'_, '_>, _: &Args<'_>) -> CommandResult {
 /// DBSIZE
 pub const DBSIZE: Command<DataFn> = Command::new(
     CommandSpec::new("dbsize", 1, Group::Server)
-        .flags(READ_FAST.union(Flags::WALKS))
+        .flags(READ_FAST.union(ONE_MOMENT))
         .acl(AclCategories::KEYSPACE)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
         .doc("O(1)", "Returns the number of keys of the database."),

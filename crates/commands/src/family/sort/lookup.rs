@@ -40,10 +40,10 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// The value that the pattern names for an element.
+    /// The value that the pattern names for an element. Only a pattern that names keys needs them.
     pub fn value(
         &self,
-        keys: &mut Keys<'_>,
+        keys: Option<&mut Keys<'_>>,
         element: &[u8],
         quota: &mut Quota,
     ) -> Result<Option<Vec<u8>>, NoMemory> {
@@ -53,6 +53,7 @@ impl<'a> Pattern<'a> {
             Pattern::Nothing => return Ok(None),
             Pattern::Key { before, after, field } => (before, after, field),
         };
+        let keys = keys.expect("a SORT whose patterns name keys holds them to its end");
         let key = [before, element, after].concat();
         if let Some(field) = field {
             // SORT goes on the log as it is: who runs it again must not find the field.
