@@ -1,9 +1,9 @@
-"""What a client has learned through the router stays true after a failover: cursors, and its writes for WAIT."""
+"""What a client has learned stays true after a failover: cursors, and its writes for WAIT."""
 
 import pytest
 from redis.crc import key_slot
 
-from harness import wait_until
+from harness import same_data, wait_until
 from node_support import SETTLE, found, master_of, wait_whole
 from router_support import TAG, Router, pipeline
 from sync_support import kill_all, others, owner_of, replication, sync_cluster, wait_in_sync
@@ -63,6 +63,23 @@ def test_walks_and_waits_outlast_a_switchover(world):
     earlier = machines[0].cmd("CLIENT", "ID")
     assert pipeline(switch_over(machines), "WAITAOF 1 2 0", "WAIT 2 0") == [[1, 2], 2]
     assert abs(machines[0].cmd("CLIENT", "ID") - earlier) > 100, "an ID from the old master may name a stranger"
+
+
+def test_a_direct_walk_starts_again_on_another_master_and_is_refused_by_another_replica(world):
+    master, replica = world.pair()
+    fill(master.raw())
+    same_data(master, replica)
+    walks, reader = [Walk(master.raw(), words) for words in WALKS], replica.raw()
+    for walk in walks:
+        assert "invalid cursor" in reader.command(*walk.words, walk.cursor, "COUNT", 100)
+        Walk(reader, walk.words).finish(reader)
+    replica.cmd("REPLICAOF", "NO", "ONE")
+    later = [Walk(master.raw(), words) for words in WALKS]
+    master.cmd("SAVE")
+    master.restart()
+    for node, unfinished in (replica, walks), (master, later):
+        for walk in unfinished:
+            walk.finish(node.raw())
 
 
 @pytest.mark.full

@@ -97,7 +97,7 @@ impl Dataset {
             bulk_max: 4 << 30,
             may_block: false,
             in_script: false,
-            marks_cursors: false,
+            foreign_cursor: Default::default(),
             shown_pinned: None,
             shares_idle_times: false,
             tenure: 0,

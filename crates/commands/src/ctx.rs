@@ -51,11 +51,11 @@ pub struct Env {
     pub from_master: bool,
     /// True for the commands of a slot migration. They count as a master's, but this shard's copies have yet to take them.
     pub is_import: bool,
-    /// The client's next command may reach another server, so its cursors must name this process.
-    pub marks_cursors: bool,
+    /// What a scan does with another process's cursor.
+    pub foreign_cursor: crate::ForeignCursor,
     /// If present, walks and counts include only these pinned databases, unless a pattern spells out the prefix of one.
     pub shown_pinned: Option<Vec<u16>>,
-    /// In sync mode, a number that grows with each election; otherwise 0.
+    /// On a master in sync mode, a number that grows with each election; otherwise 0.
     pub tenure: u64,
     /// A successor is to know when a stream's consumers were last seen, so their attempts are logged even if they get nothing.
     pub shares_idle_times: bool,
@@ -91,7 +91,7 @@ impl Default for Env {
             bulk_max: 512 << 20,
             may_block: true,
             in_script: false,
-            marks_cursors: false,
+            foreign_cursor: Default::default(),
             shown_pinned: None,
             tenure: 0,
             shares_idle_times: false,

@@ -28,6 +28,7 @@ pub mod numbered;
 pub mod testkit;
 
 pub use ctx::{Block, CommandResult, Ctx, Effect, Env};
+pub use cursors::ForeignCursor;
 pub use error::CommandError;
 pub use family::common::scan_reply;
 pub use family::sort::LongSort;

@@ -34,7 +34,7 @@ use crate::slot_stats;
 use crate::stats::bump;
 use crate::tracking::Own;
 use crate::{After, Mode, Node, NodeCtx, Session, Worker};
-use commands::{CommandError, Ctx, Effect, Flags};
+use commands::{CommandError, Ctx, Effect, Flags, ForeignCursor};
 use keyspace::{ExpireRule, KeyOptions, Keys, Obstacle, Place, StripeMask};
 use replication::Targets;
 use resp::{Args, Reply};
@@ -563,10 +563,16 @@ impl Node {
                 env.now = worker.now.unix();
                 env.from_master = is_replicated;
                 env.is_import = session.importing && !from_master;
-                // The router scales a cluster node's SCAN cursor, and restarts the walk itself.
-                env.marks_cursors = session.info.is_router.load(Relaxed)
-                    && !(worker.routes.is_some() && command.spec.name == "scan");
-                env.tenure = self.in_sync().tenure();
+                let is_replica = self.is_replica();
+                env.foreign_cursor = match session.info.is_router.load(Relaxed) {
+                    // The router scales a cluster node's SCAN cursor, and restarts the walk itself.
+                    true if worker.routes.is_some() && command.spec.name == "scan" => {
+                        ForeignCursor::Trust
+                    }
+                    false if is_replica && !is_replicated => ForeignCursor::Refuse,
+                    _ => ForeignCursor::Restart,
+                };
+                env.tenure = if is_replica { 0 } else { self.in_sync().tenure() };
                 env.shares_idle_times = self.shares_idle_times();
                 env.may_block = !in_exec && !from_master;
                 env.recorded = self.records(from_master);

@@ -420,7 +420,7 @@ fn derive_settings(
         bulk_max: config.proto_max_bulk_len,
         may_block: true,
         in_script: false,
-        marks_cursors: false,
+        foreign_cursor: Default::default(),
         shown_pinned: None,
         shares_idle_times: false,
         tenure: 0,
