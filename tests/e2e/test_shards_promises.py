@@ -11,7 +11,7 @@ import redis
 from backup_support import Archive
 from harness import Raw, redoubt_binary, wait_until
 from node_support import PASSWORD, SETTLE, found, master_of
-from router_support import OverCluster
+from router_support import OverCluster, pipeline
 from shards_support import Shards
 from test_shards import KEYS, contents, tool
 from wire import encode, text
@@ -65,6 +65,21 @@ def test_a_whole_database_is_one_on_the_data_port_too(world):
             assert "database" in outsider.command(*words)
         assert connect(replica, "AUTH in1 x", port=port).command("LLEN", STORED) == 1
     assert re.search(r"Shard 1, zones z\d z\d z\d, databases 1 2 ", tool("doctor", replica.address))
+
+
+def test_the_data_port_refuses_plain_names_and_spares_whole_databases_that_are_not_spread(world):
+    shards = Shards(world, 1, "--spread", 2, *CALM).start()
+    master = shards.members(1)[0]
+    assert shards.client(0).set("page", 1) and shards.client(1).rpush("jobs", "a")
+    for db in 1, 0:
+        direct = connect(master, f"SELECT {db}", port=master.data_port)
+        for words in ["SET", "page", 2], ["GET", "page"], ["EVAL", "return redis.call('SET', 'page', 2)", 0]:
+            assert f"Database {db} is not spread" in direct.command(*words)
+        assert pipeline(direct, "KEYS *", "SCAN 0 COUNT 1000", "DBSIZE", "RANDOMKEY") == [[], [b"0", []], 0, None]
+        assert pipeline(direct, "FLUSHDB", "MULTI", "FLUSHDB", "EXEC")[::3] == [b"OK", [b"OK"]]
+        assert direct.command("EVAL", "return redis.call('FLUSHDB')", 0) == b"OK"
+    assert pipeline(direct, "HELLO 2 ROUTER", "FLUSHDB", f"LLEN {STORED}")[1:] == [b"OK", 1]
+    assert (shards.client(0).get("page"), shards.client(1).llen("jobs")) == ("1", 1)
 
 
 def test_a_kill_on_any_shard_ends_a_client_but_an_idle_timeout_on_one_does_not(world):

@@ -596,9 +596,14 @@ impl Node {
                     flushes && numbered::spares_pinned(self, session, command, args);
                 let (begins_flush, is_atomic) =
                     (flushes && session.flush_slot == 0 && env.recorded, in_exec || env.in_script);
+                let names = match is_routed && numbered::is_astray(self, session) {
+                    true => numbered::check_names(keys, command, args),
+                    false => Ok(()),
+                };
                 let rng = &mut worker.rng;
                 let mut ctx = Ctx { keys: &mut *keys, reply, rng, env };
                 let result = match numbered::confinement(&session.info, command, args) {
+                    None if names.is_err() => names.map(|()| Effect::None),
                     None if spares_pinned => numbered::flush_spread(
                         &mut ctx,
                         args,

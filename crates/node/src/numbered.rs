@@ -15,7 +15,7 @@ mod watches;
 
 pub(crate) use command::{forget_events, run as run_command, select};
 pub(crate) use flush::mark as mark_flush;
-pub(crate) use reach::{permitted_pinned, shown_pinned, spares_pinned};
+pub(crate) use reach::{check_names, is_astray, permitted_pinned, shown_pinned, spares_pinned};
 pub(crate) use script::{refuse_in_script, strip_reply};
 pub(crate) use walk::{confinement, flush_spread, run as run_confined, sweep, walked_slot};
 pub(crate) use watches::{Claim, Watches};
@@ -155,9 +155,7 @@ impl Node {
         if let Some(pinned) = client.numbered.pinned().filter(|_| is_about_database(command.spec)) {
             check(pinned.number().into())?;
         }
-        let flushes_all =
-            command.spec.name == "flushdb" && self.managed.is_on() && !self.managed.spreads(0);
-        match databases_named(command.spec, args).filter(|_| !flushes_all) {
+        match databases_named(command.spec, args) {
             Some(named) => named.into_iter().map(usize::from).try_for_each(check),
             None => (0..self.settings().config.databases as usize).try_for_each(check),
         }

@@ -1,10 +1,14 @@
 //! Which pinned databases a command reaches that walks or empties a node's database 0, where their keys are stored too.
 //!
 //! Invariant: what a connection calls itself can only narrow that. The user's rights are the outer bound.
+//!
+//! With shards, a cluster client sees a database that is not spread as empty, and may not use it.
 
 use super::patterns;
 use crate::registry::CommandRef;
 use crate::{ClientInfo, Node, Session};
+use commands::{CommandError, keys_of};
+use keyspace::{Database, Keys};
 use resp::Args;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -60,14 +64,41 @@ pub(crate) fn spares_pinned(
             && patterns::names_databases(&session.user)
     };
     let lacks_one = |permitted: Vec<u16>| permitted.len() < databases(node);
-    is_cluster_client(node, session)
+    (session.db == 0 && node.managed.is_on())
         || permitted_pinned(node, session, command, args).is_some_and(lacks_one)
         || owns_some_only()
 }
 
-/// Whether this is a cluster client in a spread database 0.
+/// Whether this connection to a shard has selected a database that is not spread, and is no router's.
+#[inline]
+pub(crate) fn is_astray(node: &Node, session: &Session) -> bool {
+    node.managed.is_on()
+        && session.info.numbered.database().is_none()
+        && !node.managed.spreads(session.db)
+}
+
+/// Refuses such a connection a plain name, under which the client port would not see what it writes, nor it what the client port has.
+/// Keys that exist under such names can still be read and removed.
+#[cold]
+pub(crate) fn check_names(
+    keys: &Keys<'_>,
+    command: CommandRef,
+    args: &Args<'_>,
+) -> Result<(), CommandError> {
+    let is_stored = |name| keys.db == 0 && Database::split(name).0 != Database::Spread;
+    let mut names = keys_of(command.spec, args).into_iter().flatten().map(|(at, _)| args.at(at));
+    if names.all(|name| is_stored(name) || keys.view(name).is_some()) {
+        return Ok(());
+    }
+    Err(CommandError::owned(format!(
+        "ERR Database {} is not spread, so cluster clients cannot use it. Connect to the client port, or select a database that --spread names",
+        keys.db
+    )))
+}
+
+/// Whether this is a cluster client in a shard's database 0.
 fn is_cluster_client(node: &Node, session: &Session) -> bool {
-    session.db == 0 && node.managed.spreads(0) && !session.info.is_router.load(Relaxed)
+    session.db == 0 && node.managed.is_on() && !session.info.is_router.load(Relaxed)
 }
 
 /// Whether such a client asks for the keys of whole databases too.
