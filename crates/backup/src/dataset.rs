@@ -273,6 +273,10 @@ impl Dataset {
                 if name == "rpush" { 1 } else { -1 };
         }
         let mut keys = keys(&self.space, db, self.env.now);
+        if command.spec.name == "flushdb" && commands::numbered::flushed_by_prefix(args).is_some() {
+            // Otherwise each such flush would look at every key of the shard.
+            keys.index_slots();
+        }
         self.reply.buffer_mut().clear();
         let mut ctx =
             Ctx { keys: &mut keys, reply: &mut self.reply, rng: &mut self.rng, env: &self.env };

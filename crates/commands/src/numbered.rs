@@ -2,7 +2,7 @@
 //!
 //! The router does this for its clients' commands, and a node for the commands of their scripts.
 
-use crate::{Begin, CommandSpec, Find, Flags, Group, KeyFlags, keys_of};
+use crate::{Begin, CommandError, CommandSpec, Ctx, Effect, Find, Flags, Group, KeyFlags, keys_of};
 use keyspace::Database;
 use resp::{Args, OwnedArgs};
 use smallvec::SmallVec;
@@ -117,8 +117,34 @@ pub fn databases_named(spec: &CommandSpec, args: &Args<'_>) -> Option<SmallVec<[
     Some(numbers)
 }
 
-/// A cluster node logs the removal of this key, which does not exist, before a FLUSHDB that it logs as UNLINKs. Any replica accepts that.
+/// A cluster node logs the removal of this key, which does not exist, before the effects of a FLUSHDB of one of the router's databases. Any replica accepts that.
 pub const FLUSH_MARK: &[u8] = b"\xffredoubt-flushdb";
+
+/// The command that stands for the FLUSHDB of a pinned database in a shard's log. No client may send it.
+pub fn prefix_flush(number: u16) -> OwnedArgs {
+    OwnedArgs::from_parts(&[b"FLUSHDB", &b"PREFIX"[..], &Database::Pinned(number).stored(b"")])
+}
+
+/// The reverse, for the arguments of a FLUSHDB.
+pub fn flushed_by_prefix(args: &Args<'_>) -> Option<u16> {
+    match Database::split(args.get(2).filter(|_| args.len() == 3 && args.is(1, "prefix"))?) {
+        (Database::Pinned(number), b"") => Some(number),
+        _ => None,
+    }
+}
+
+/// Empties a pinned database, and logs no key's name.
+pub fn flush_pinned(ctx: &mut Ctx<'_, '_>, number: u16) -> Effect {
+    ctx.keys.flush_pinned(number);
+    ctx.reply.ok();
+    Effect::Replace(vec![prefix_flush(number)])
+}
+
+/// Refuses the arguments of a client's FLUSHDB or FLUSHALL unless they are valid.
+pub fn check_flush(args: &Args<'_>) -> Result<(), CommandError> {
+    let is_valid = args.len() <= 1 + usize::from(args.is(1, "sync") || args.is(1, "async"));
+    if is_valid { Ok(()) } else { Err(CommandError::SYNTAX) }
+}
 
 /// What a router sends to every master before it empties a spread database. It gets a syntax error if the user may run FLUSHDB.
 pub const FLUSH_PROBE: [&str; 3] = ["FLUSHDB", "permission", "check"];

@@ -120,6 +120,8 @@ pub struct Changes {
     pub modified: Vec<Box<[u8]>>,
     /// A database was emptied, or all were.
     pub flushed: bool,
+    /// That was a pinned database, so no other slot has lost a key.
+    pub flushed_one_slot: bool,
     /// Big values that were removed, to be freed elsewhere.
     pub trash: Vec<Entry>,
     /// Tables that FLUSHDB and FLUSHALL took out, to be freed elsewhere.

@@ -3,7 +3,6 @@
 //! Every change of an entry goes through here, so that a running snapshot sees the old state first
 //! and the count of volatile keys stays right.
 
-use crate::numbered::NumberedCounts;
 use crate::slots::SlotIndex;
 use crate::snapshot::{Fate, StripePass, TablePass};
 use std::collections::BTreeSet;
@@ -50,8 +49,6 @@ pub struct DbStripe {
     pub(crate) module_keys: usize,
     /// The keys of each slot, in cluster mode.
     pub(crate) slots: Option<Box<SlotIndex>>,
-    /// Counted in cluster mode.
-    pub(crate) numbered: NumberedCounts,
     pub(crate) pass: Option<TablePass>,
 }
 
@@ -124,8 +121,7 @@ impl DbStripe {
             self.expires.insert(at, hash);
         }
         if let Some(slots) = &mut self.slots {
-            slots.add(hash, entry.key());
-            self.numbered.change(entry.key(), 1, entry.stamp().is_some().into());
+            slots.add(hash, &entry);
         }
         self.module_keys += usize::from(entry.is_module_type());
         if crate::streams::is_extended(&entry) {
@@ -183,8 +179,7 @@ impl DbStripe {
             self.volatile -= 1;
         }
         if let Some(slots) = &mut self.slots {
-            slots.remove(hash, entry.key());
-            self.numbered.change(entry.key(), -1, -isize::from(entry.stamp().is_some()));
+            slots.remove(hash, entry);
         }
         self.forget_fields(entry);
         self.extended_streams.remove(entry.key());
@@ -211,8 +206,8 @@ impl DbStripe {
     }
 
     fn note_stamp(&mut self, hash: u64, key: &[u8], old: Option<i64>, new: Option<i64>) {
-        if self.slots.is_some() {
-            self.numbered.change(key, 0, isize::from(new.is_some()) - isize::from(old.is_some()));
+        if let Some(slots) = self.slots.as_mut().filter(|_| new.is_some() != old.is_some()) {
+            slots.note_ttl(key, new.is_some());
         }
         self.volatile = self.volatile + usize::from(new.is_some()) - usize::from(old.is_some());
         if let Some(at) = new {

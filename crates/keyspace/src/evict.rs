@@ -44,7 +44,10 @@ impl Evictable<'_> {
         if db != 0 {
             return if all > 0 && self.has_database(db) { all } else { 0 };
         }
-        let numbered = || stripe.numbered.each(self.volatile);
+        let count = |(number, all, with_ttl): (u16, _, _)| {
+            (usize::from(number), if self.volatile { with_ttl } else { all })
+        };
+        let numbered = || stripe.pinned().map(count);
         let rest = all - numbered().map(|(_, count)| count).sum::<usize>();
         let evictable = numbered().chain([(0, rest)]).filter(|&(db, _)| self.has_database(db));
         evictable.map(|(_, count)| count).sum()

@@ -17,6 +17,7 @@ mod db;
 mod defrag;
 mod evict;
 mod fields;
+mod flush_pinned;
 mod keys;
 mod log_origin;
 mod module_types;

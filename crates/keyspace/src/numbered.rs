@@ -2,10 +2,8 @@
 //!
 //! A *pinned* database prefixes its keys with a hash tag, so it lives in one slot: key `k` of database 3 is stored as `{redoubt-db3}k`.
 //! Database 0 is either pinned too, as `{redoubt-pin0}k`, or *spread* over all slots under its plain names. Stored data depends on
-//! these prefixes. Each stripe of a cluster node counts the keys of the pinned databases.
+//! these prefixes. Each stripe of a cluster node indexes the keys of the pinned databases; see `slots.rs`.
 
-use crate::DbStripe;
-use std::collections::BTreeMap;
 use stdx::{NUMBERED_PREFIX, PINNED_0_PREFIX};
 
 /// One of the router's databases.
@@ -73,35 +71,6 @@ impl Database {
 pub fn split_numbered(stored: &[u8]) -> (u16, &[u8]) {
     let (database, key) = Database::split(stored);
     (database.number(), key)
-}
-
-/// Keys, and keys with a TTL, of each pinned database.
-#[derive(Default)]
-pub(crate) struct NumberedCounts(BTreeMap<u16, (usize, usize)>);
-
-impl NumberedCounts {
-    #[inline]
-    pub(crate) fn change(&mut self, key: &[u8], keys: isize, volatile: isize) {
-        let (Database::Pinned(number), _) = Database::split(key) else { return };
-        let counts = self.0.entry(number).or_default();
-        *counts = (counts.0.wrapping_add_signed(keys), counts.1.wrapping_add_signed(volatile));
-        if counts.0 == 0 {
-            self.0.remove(&number);
-        }
-    }
-
-    /// Each database with its number of keys, or of those with a TTL.
-    pub(crate) fn each(&self, volatile: bool) -> impl Iterator<Item = (usize, usize)> {
-        let count = move |&(all, with_ttl)| if volatile { with_ttl } else { all };
-        self.0.iter().map(move |(&number, counts)| (number.into(), count(counts)))
-    }
-}
-
-impl DbStripe {
-    /// The number of each pinned database that has keys here, with the count of its keys and of those with a TTL.
-    pub fn pinned(&self) -> impl Iterator<Item = (u16, usize, usize)> {
-        self.numbered.0.iter().map(|(&number, &(keys, volatile))| (number, keys, volatile))
-    }
 }
 
 #[cfg(test)]

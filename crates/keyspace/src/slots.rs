@@ -3,7 +3,8 @@
 //! With [`crate::StripeBy::Slot`] all keys of a slot lie in one stripe, and each [`DbStripe`] has an
 //! index of them: for every slot the low halves of its keys' hashes, four to six bytes a key, which
 //! name the buckets of the table to look in. Only a key's birth and its end touch the index; reads and
-//! changes of a value cost nothing. Without cluster mode there is no index.
+//! changes of a value cost nothing. Without cluster mode there is no index. Each pinned database has notes of its own, so its keys
+//! and the other keys of its slot are found without a look at each other.
 //!
 //! Rejected: a slot's bits in the hash that orders the table, which would make a slot's keys neighbours
 //! without an index: hash tags put any number of keys into one slot, and those would share a few
@@ -13,7 +14,9 @@
 
 use crate::db::DbStripe;
 use crate::keys::Keys;
+use crate::numbered::Database;
 use crate::stripe::{Keyspace, StripeData};
+use std::collections::BTreeMap;
 use stdx::key_hash_slot;
 use structures::hash::hash_bytes;
 use structures::{Entry, Table};
@@ -85,11 +88,6 @@ impl SlotNotes {
         self.leaves[twin].extend(last);
     }
 
-    /// Calls `f` with every key of `table` that has these notes, until it says false.
-    fn walk(&self, table: &Table<Entry>, slot: u16, f: &mut dyn FnMut(&Entry) -> bool) {
-        self.leaves.iter().all(|leaf| walk_leaf(leaf, table, slot, f));
-    }
-
     /// The leaf at a cursor, and the cursor after it. Cursors count with their bits reversed, so leaves may split and merge in between.
     fn step(&self, cursor: u32) -> (&[u32], u32) {
         let (leaf, mask) = (self.leaf_of(cursor), self.leaves.len().next_power_of_two() - 1);
@@ -108,16 +106,20 @@ impl SlotNotes {
 fn walk_leaf(
     leaf: &[u32],
     table: &Table<Entry>,
-    slot: u16,
+    (database, slot): (Database, u16),
     f: &mut dyn FnMut(&Entry) -> bool,
 ) -> bool {
+    let belongs = |key: &[u8]| {
+        Database::split(key).0 == database
+            && (database != Database::Spread || key_hash_slot(key) == slot)
+    };
     let mut more = true;
     for (at, &note) in leaf.iter().enumerate() {
         // Keys that share a note are all found by its first.
         if more && !leaf[..at].contains(&note) {
             table.scan(u64::from(note), &mut |entry| {
                 let key = entry.key();
-                if more && hash_bytes(key) as u32 == note && key_hash_slot(key) == slot {
+                if more && hash_bytes(key) as u32 == note && belongs(key) {
                     more = f(entry);
                 }
             });
@@ -126,30 +128,56 @@ fn walk_leaf(
     more
 }
 
+/// The keys of a pinned database.
+struct PinnedNotes {
+    slot: u16,
+    notes: SlotNotes,
+    /// Those with a TTL.
+    volatile: usize,
+}
+
 /// The slots of one stripe of one database.
 pub(crate) struct SlotIndex {
     /// Number of stripes, as a power of two: the low bits of a slot name the stripe.
     stripes_log2: u32,
-    /// By the other bits of the slot. Empty as long as there was no key.
+    /// The keys with plain names, by the other bits of the slot. Empty as long as there was no such key.
     slots: Vec<SlotNotes>,
+    /// The pinned databases that have keys, by number.
+    pinned: BTreeMap<u16, PinnedNotes>,
 }
 
 impl SlotIndex {
     pub(crate) fn new(stripes: usize) -> SlotIndex {
-        SlotIndex { stripes_log2: stripes.ilog2(), slots: Vec::new() }
+        SlotIndex { stripes_log2: stripes.ilog2(), slots: Vec::new(), pinned: BTreeMap::new() }
     }
 
     /// An index without keys, for the same stripe.
     pub(crate) fn fresh(&self) -> SlotIndex {
-        SlotIndex { stripes_log2: self.stripes_log2, slots: Vec::new() }
+        SlotIndex::new(1 << self.stripes_log2)
     }
 
-    fn of(&self, slot: u16) -> Option<&SlotNotes> {
-        self.slots.get(usize::from(slot >> self.stripes_log2))
+    fn of(&self, database: Database, slot: u16) -> Option<&SlotNotes> {
+        match database {
+            Database::Spread => self.slots.get(usize::from(slot >> self.stripes_log2)),
+            Database::Pinned(number) => {
+                self.pinned.get(&number).filter(|it| it.slot == slot).map(|it| &it.notes)
+            }
+        }
     }
 
     /// A key has come into the table.
-    pub(crate) fn add(&mut self, hash: u64, key: &[u8]) {
+    pub(crate) fn add(&mut self, hash: u64, entry: &Entry) {
+        let key = entry.key();
+        if let (Database::Pinned(number), _) = Database::split(key) {
+            let new = || PinnedNotes {
+                slot: key_hash_slot(key),
+                notes: SlotNotes::default(),
+                volatile: 0,
+            };
+            let pinned = self.pinned.entry(number).or_insert_with(new);
+            pinned.volatile += usize::from(entry.stamp().is_some());
+            return pinned.notes.add(hash as u32);
+        }
         if self.slots.is_empty() {
             let count = usize::from(SLOTS >> self.stripes_log2);
             self.slots.resize_with(count, SlotNotes::default);
@@ -158,40 +186,121 @@ impl SlotIndex {
     }
 
     /// A key has left the table.
-    pub(crate) fn remove(&mut self, hash: u64, key: &[u8]) {
-        self.slots[usize::from(key_hash_slot(key) >> self.stripes_log2)].remove(hash as u32);
+    pub(crate) fn remove(&mut self, hash: u64, entry: &Entry) {
+        let (Database::Pinned(number), _) = Database::split(entry.key()) else {
+            let at = usize::from(key_hash_slot(entry.key()) >> self.stripes_log2);
+            return self.slots[at].remove(hash as u32);
+        };
+        let pinned = self.pinned.get_mut(&number).expect("every key of the table has its note");
+        pinned.volatile -= usize::from(entry.stamp().is_some());
+        pinned.notes.remove(hash as u32);
+        if pinned.notes.len == 0 {
+            self.pinned.remove(&number);
+        }
+    }
+
+    /// A key has got a TTL, or lost it.
+    pub(crate) fn note_ttl(&mut self, key: &[u8], has_ttl: bool) {
+        if let (Database::Pinned(number), _) = Database::split(key)
+            && let Some(pinned) = self.pinned.get_mut(&number)
+        {
+            pinned.volatile = if has_ttl { pinned.volatile + 1 } else { pinned.volatile - 1 };
+        }
+    }
+
+    /// Each database with each slot in which it has keys. This index belongs to `stripe`.
+    fn all(&self, stripe: usize) -> impl Iterator<Item = (Database, u16)> {
+        let slot = move |at: usize| (at << self.stripes_log2 | stripe) as u16;
+        let plain = self.slots.iter().enumerate().filter(|(_, notes)| notes.len > 0);
+        let pinned = self.pinned.iter().map(|(number, it)| (Database::Pinned(*number), it.slot));
+        plain.map(move |(at, _)| (Database::Spread, slot(at))).chain(pinned)
     }
 
     /// Bytes held.
     pub(crate) fn mem_usage(&self) -> usize {
-        let notes: usize = self.slots.iter().map(SlotNotes::mem_usage).sum();
-        notes + self.slots.capacity() * size_of::<SlotNotes>()
+        let all = self.slots.iter().chain(self.pinned.values().map(|it| &it.notes));
+        all.map(SlotNotes::mem_usage).sum::<usize>()
+            + self.slots.capacity() * size_of::<SlotNotes>()
     }
 }
 
 impl DbStripe {
+    /// The number of each pinned database that has keys here, with the count of its keys and of those with a TTL. None without
+    /// cluster mode.
+    pub fn pinned(&self) -> impl Iterator<Item = (u16, usize, usize)> {
+        let all = self.slots.iter().flat_map(|index| &index.pinned);
+        all.map(|(&number, it)| (number, it.notes.len, it.volatile))
+    }
+
+    fn notes(&self, database: Database, slot: u16) -> Option<&SlotNotes> {
+        self.slots.as_ref()?.of(database, slot).filter(|notes| notes.len > 0)
+    }
+
+    /// The databases that may have keys in a slot.
+    fn databases(&self) -> impl Iterator<Item = Database> {
+        self.pinned().map(|(number, ..)| Database::Pinned(number)).chain([Database::Spread])
+    }
+
     /// Number of keys in a slot of this stripe, expired ones that nobody has removed yet included.
     /// Zero without cluster mode.
     pub fn slot_len(&self, slot: u16) -> usize {
-        let notes = self.slots.as_ref().and_then(|index| index.of(slot));
-        notes.map_or(0, |notes| notes.len)
+        self.databases().map(|database| self.len_in(database, slot)).sum()
+    }
+
+    /// The same for one of the router's databases.
+    pub fn len_in(&self, database: Database, slot: u16) -> usize {
+        self.notes(database, slot).map_or(0, |notes| notes.len)
     }
 
     /// Calls `f` with the keys of a slot of this stripe, in no order that means anything, until it says
     /// false. The work is that of the keys visited.
     pub fn walk_slot(&self, slot: u16, f: &mut dyn FnMut(&Entry) -> bool) {
-        if let Some(notes) = self.slots.as_ref().and_then(|index| index.of(slot)) {
-            notes.walk(&self.table, slot, f);
-        }
+        self.databases().all(|database| self.walk_in(database, slot, f));
     }
 
-    /// One step of a scan over a slot: calls `f` with about a hundred keys, and returns the next cursor, or 0 at the end.
-    /// A key that exists from the first step to the last is seen.
-    pub fn scan_slot(&self, slot: u16, cursor: u32, f: &mut dyn FnMut(&Entry)) -> u32 {
-        let notes = self.slots.as_ref().and_then(|index| index.of(slot));
-        let Some(notes) = notes.filter(|notes| notes.len > 0) else { return 0 };
+    /// The same for one of the router's databases. False once `f` has said false.
+    pub fn walk_in(
+        &self,
+        database: Database,
+        slot: u16,
+        f: &mut dyn FnMut(&Entry) -> bool,
+    ) -> bool {
+        let mut leaves = self.notes(database, slot).into_iter().flat_map(|notes| &notes.leaves);
+        leaves.all(|leaf| walk_leaf(leaf, &self.table, (database, slot), f))
+    }
+
+    /// The names in the `wanted` databases of this table, which lies in `stripe`. With an index, the work is that of those keys.
+    pub(crate) fn names_in(
+        &self,
+        stripe: usize,
+        wanted: impl Fn(Database) -> bool,
+    ) -> Vec<Box<[u8]>> {
+        let Some(index) = &self.slots else {
+            let names = self.table.iter().map(Entry::key);
+            return names.filter(|name| wanted(Database::split(name).0)).map(Box::from).collect();
+        };
+        let mut names = Vec::new();
+        for (database, slot) in index.all(stripe).filter(|(database, _)| wanted(*database)) {
+            self.walk_in(database, slot, &mut |entry| {
+                names.push(Box::from(entry.key()));
+                true
+            });
+        }
+        names
+    }
+
+    /// One step of a scan over a database's keys in a slot: calls `f` with about a hundred keys, and returns the next cursor, or 0
+    /// at the end. A key that exists from the first step to the last is seen.
+    pub fn scan_in(
+        &self,
+        database: Database,
+        slot: u16,
+        cursor: u32,
+        f: &mut dyn FnMut(&Entry),
+    ) -> u32 {
+        let Some(notes) = self.notes(database, slot) else { return 0 };
         let (leaf, next) = notes.step(cursor);
-        walk_leaf(leaf, &self.table, slot, &mut |entry| {
+        walk_leaf(leaf, &self.table, (database, slot), &mut |entry| {
             f(entry);
             true
         });
@@ -239,6 +348,18 @@ impl Keyspace {
 
 /// For commands that hold no stripe or all.
 impl Keys<'_> {
+    /// Gives the database an index, if it has none. This is for a keyspace of one stripe that replays a cluster node's log.
+    pub fn index_slots(&mut self) {
+        assert_eq!(self.space().stripes(), 1, "a slot's keys lie in one stripe");
+        let db = self.db;
+        let DbStripe { table, slots, .. } = &mut self.held().stripe(0).dbs[db];
+        slots.get_or_insert_with(|| {
+            let mut index = Box::new(SlotIndex::new(1));
+            table.iter().for_each(|entry| index.add(hash_bytes(entry.key()), entry));
+            index
+        });
+    }
+
     /// Number of keys of the database in a slot; see [`DbStripe::slot_len`].
     pub fn slot_len(&mut self, slot: u16) -> usize {
         let (db, stripe) = (self.db, self.space().stripe_of_slot(slot));

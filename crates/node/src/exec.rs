@@ -591,11 +591,6 @@ impl Node {
                 } else {
                     None
                 };
-                let flushes = is_routed && command.spec.name == "flushdb";
-                let spares_pinned =
-                    flushes && numbered::spares_pinned(self, session, command, args);
-                let (begins_flush, is_atomic) =
-                    (flushes && session.flush_slot == 0 && env.recorded, in_exec || env.in_script);
                 let names = match is_routed && numbered::is_astray(self, session) {
                     true => numbered::check_names(keys, command, args),
                     false => Ok(()),
@@ -604,13 +599,10 @@ impl Node {
                 let mut ctx = Ctx { keys: &mut *keys, reply, rng, env };
                 let result = match numbered::confinement(&session.info, command, args) {
                     None if names.is_err() => names.map(|()| Effect::None),
-                    None if spares_pinned => numbered::flush_spread(
-                        &mut ctx,
-                        args,
-                        &mut session.flush_slot,
-                        is_atomic,
-                        run,
-                    ),
+                    _ if command.spec.name == "flushdb" => {
+                        let own = (&mut *session, &mut worker.record);
+                        numbered::run_flush(self, own, (command, run), &mut ctx, args, in_exec)
+                    }
                     None => run(&mut ctx, args),
                     Some(database) => {
                         let admitted = (worker.routes.as_deref(), worker.era);
@@ -619,15 +611,6 @@ impl Node {
                 };
                 if omits_strings {
                     reply.set_limit(None);
-                }
-                if begins_flush {
-                    numbered::mark_flush(
-                        session,
-                        args,
-                        result.is_ok(),
-                        spares_pinned,
-                        &mut worker.record,
-                    );
                 }
                 match result {
                     Ok(Effect::Block(mut block)) => {

@@ -12,7 +12,8 @@
 use crate::{Node, lock};
 use cluster::{NodeId, SlotSet};
 use commands::keys_of;
-use keyspace::key_hash_slot;
+use commands::numbered::flushed_by_prefix;
+use keyspace::{Database, key_hash_slot};
 use replication::{Cursor, ReplId};
 use resp::{Args, Decoded, Decoder, Limits};
 use std::collections::{BTreeMap, VecDeque};
@@ -218,7 +219,8 @@ fn is_about(node: &Node, slots: &SlotSet, args: &Args<'_>) -> Result<bool, Strin
     }
     let command = node.prepare_logged(0, args).command.ok_or("the log has an unknown command")?;
     if matches!(command.spec.name, "flushall" | "flushdb") {
-        return Err("the source was flushed".into());
+        let slot = flushed_by_prefix(args).and_then(|number| Database::Pinned(number).slot());
+        return slot.map(|slot| slots.contains(slot)).ok_or("the source was flushed".into());
     }
     if command.spec.group == commands::Group::Pubsub {
         return Ok(false);

@@ -126,8 +126,8 @@ impl Sizes {
         };
         for (whole, keys, _) in db.pinned().filter(|_| number == 0) {
             let (database, mut sizes) = (Database::Pinned(whole), Vec::new());
-            db.walk_slot(database.slot().unwrap_or(0), &mut |entry| {
-                sizes.extend(database.visible(entry.key()).map(|_| measure(whole, entry)));
+            db.walk_in(database, database.slot().unwrap_or(0), &mut |entry| {
+                sizes.push(measure(whole, entry));
                 sizes.len() < WHOLE_SAMPLES.min(keys)
             });
             let (bytes, evictable) = scale(&sizes, keys);

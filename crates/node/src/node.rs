@@ -102,6 +102,7 @@ pub struct Node {
     pub(crate) command_logs: [Mutex<CommandLog>; 3],
     pub(crate) hot_keys: crate::HotKeys,
     pub(crate) older_peers: crate::module_types::OlderPeers,
+    pub(crate) prefix_flushes: crate::numbered::PrefixFlushes,
     pub(crate) queue_watch: crate::queue_watch::QueueWatch,
     /// Latency spikes.
     pub(crate) latency: Mutex<LatencyMonitor>,
@@ -226,6 +227,7 @@ impl Node {
             command_logs: Default::default(),
             hot_keys: crate::HotKeys::default(),
             older_peers: Default::default(),
+            prefix_flushes: Default::default(),
             queue_watch,
             latency: Mutex::new(LatencyMonitor::default()),
             cluster: crate::ClusterSide::default(),

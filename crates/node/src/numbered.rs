@@ -14,10 +14,10 @@ mod walk;
 mod watches;
 
 pub(crate) use command::{forget_events, run as run_command, select};
-pub(crate) use flush::mark as mark_flush;
-pub(crate) use reach::{check_names, is_astray, permitted_pinned, shown_pinned, spares_pinned};
+pub(crate) use flush::{PrefixFlushes, run as run_flush};
+pub(crate) use reach::{check_names, is_astray, permitted_pinned, shown_pinned};
 pub(crate) use script::{refuse_in_script, strip_reply};
-pub(crate) use walk::{confinement, flush_spread, run as run_confined, sweep, walked_slot};
+pub(crate) use walk::{confinement, run as run_confined, sweep, walked_slot};
 pub(crate) use watches::{Claim, Watches};
 
 use crate::registry::CommandRef;
@@ -41,6 +41,8 @@ pub struct Marks {
     has_events: AtomicBool,
     /// The node belongs to a group with shards, where messages move with their slots.
     has_shards: AtomicBool,
+    /// It is no router, but a reader of the log that cannot apply `FLUSHDB PREFIX`.
+    needs_flushed_names: AtomicBool,
 }
 
 impl Marks {

@@ -161,6 +161,8 @@ pub struct Session {
     pub(crate) lacks_table: bool,
     /// As a replica, it can take JSON documents and Bloom filters.
     pub(crate) takes_module_types: bool,
+    /// It has announced [`replication::PREFIX_FLUSH_CAPA`].
+    pub(crate) takes_prefix_flush: bool,
     /// The password of a login that [`crate::Node::confirm_login`] has yet to check; empty before any login.
     pub(crate) early_password: Option<Box<[u8]>>,
     /// The stamp of the group's settings that it was sent as a replica.
@@ -256,6 +258,7 @@ impl Session {
             own: Default::default(),
             lacks_table: false,
             takes_module_types: false,
+            takes_prefix_flush: false,
             early_password: Some(Box::default()),
             greeted_with: None,
         }

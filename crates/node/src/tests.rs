@@ -7,6 +7,7 @@ mod client;
 mod cluster;
 mod command_table;
 mod debug;
+mod flush_pinned;
 mod info;
 mod long;
 mod reports;

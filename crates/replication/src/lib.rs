@@ -33,8 +33,8 @@ pub use log::{
 };
 pub use master::{
     BESIDE, FailoverRequest, FailoverState, FailoverStep, JobId, Laggards, MasterInput,
-    MasterOptions, MasterOutput, MasterSide, OutputLimit, RDB_CAPA, RdbFilter, SyncStats,
-    TYPES_CAPA, Transport, Upstream,
+    MasterOptions, MasterOutput, MasterSide, OutputLimit, PREFIX_FLUSH_CAPA, RDB_CAPA, RdbFilter,
+    SyncStats, TYPES_CAPA, Transport, Upstream,
 };
 pub use replica::{
     Activity, Binding, CAME_BACK_EMPTY, Candidacy, Guard, IDENTITY_CAPA, LinkId, LinkState,

@@ -215,6 +215,8 @@ impl Source {
             replication::RDB_CAPA,
             "capa",
             replication::TYPES_CAPA,
+            "capa",
+            replication::PREFIX_FLUSH_CAPA,
         ])?;
         let mut settings = None;
         if info.has("group_settings") {

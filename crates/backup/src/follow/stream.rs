@@ -1,7 +1,7 @@
 //! Cuts a replication stream into units, after each of which a replica could stop: a command, or a whole transaction.
 
 use anyhow::{Result, ensure};
-use commands::numbered::FLUSH_MARK;
+use commands::numbered::{FLUSH_MARK, flushed_by_prefix};
 use keyspace::Database;
 use replication::Mark;
 use resp::{Args, Decoded, Decoder};
@@ -87,7 +87,9 @@ impl Unit {
             .map(Database::split)
             .filter(|it| it.1 == FLUSH_MARK);
         self.routed = self.routed.or(marked.map(|it| it.0));
-        if args.is(0, "flushall") || args.is(0, "flushdb") || marked.is_some() {
+        // A flush by prefix follows its mark, unless it only empties the copies of a migration.
+        let flushes_db = args.is(0, "flushdb") && flushed_by_prefix(args).is_none();
+        if args.is(0, "flushall") || flushes_db || marked.is_some() {
             self.flushed.push(self.selects);
             self.flushes_all = self.flushes_all.max(Some(args.is(0, "flushall")));
         } else if !can_replay(args) {

@@ -195,7 +195,9 @@ const DBS: usize = 3;
 const KEYS: u64 = 12;
 
 fn name(prng: &mut Prng) -> Vec<u8> {
-    format!("key:{}", prng.below(KEYS)).into_bytes()
+    let number = prng.below(KEYS);
+    let prefix = ["{redoubt-db1}", "{redoubt-db1}", "{redoubt-db2}", ""][number as usize % 4];
+    format!("{prefix}key:{number}").into_bytes()
 }
 
 /// Up to a few hundred changes of one value; big forms are the rule.
@@ -315,6 +317,7 @@ fn change(space: &Keyspace, prng: &mut Prng, now: i64) {
         }
         12 => drop(keys.peek(&key).is_some()),
         13 => keys.set_string(&key, &vec![b'l'; prng.below(200_000) as usize], SetTtl::Keep),
+        14 | 15 => keys.flush_pinned(1 + prng.below(2) as u16),
         _ => change_value(&mut keys, &key, prng),
     }
 }
@@ -415,7 +418,8 @@ fn a_pass_in_parts_sees_the_state_at_its_start() {
     for seed in 0..12 {
         let mut prng = Prng::new(seed);
         let stripes = [1, 2, 8][seed as usize % 3];
-        let space = Keyspace::new(DBS, stripes, StripeBy::Hash);
+        let space =
+            Keyspace::new(DBS, stripes, [StripeBy::Hash, StripeBy::Slot][seed as usize % 2]);
         let mut now = 0;
         for round in 0..6 {
             (0..60).for_each(|_| change(&space, &mut prng, now));

@@ -171,6 +171,8 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         cx.session.lacks_table |=
             args.is(1, "capa") && args.iter().any(|word| word == replay::TABLE_CAPA.as_bytes());
         cx.session.takes_module_types |= crate::module_types::is_announced_by(args);
+        cx.session.takes_prefix_flush |= args.is(1, "capa")
+            && args.iter().any(|word| word == replication::PREFIX_FLUSH_CAPA.as_bytes());
         if args.is(1, "backup-follower") {
             info.follower.store(args.is(2, "1"), Ordering::Relaxed);
         }
@@ -283,7 +285,9 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         || cx.keys.held().each().any(|it| (0..databases).any(|db| !it.db(db).is_empty()));
     cx.node.ha().admit_sync(args, has_keys).map_err(CommandError::new)?;
     let full_sync = resp::OwnedArgs::from_parts(&["PSYNC", "?", "-1"]);
-    let args = if cx.node.admit_reader(cx.session, args)? { *args } else { full_sync.as_args() };
+    let may_continue =
+        cx.node.admit_reader(cx.session, args)? & cx.node.admit_to_flushes(cx.session, args);
+    let args = if may_continue { *args } else { full_sync.as_args() };
     let pending_output = !cx.reply.is_empty();
     let info = std::sync::Arc::clone(&cx.session.info);
     if cx.session.greeted_with.is_some() {

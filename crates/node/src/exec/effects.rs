@@ -101,7 +101,9 @@ impl Node {
             if self.find_command(args).is_some_and(|command| command.spec.name == "flushall") {
                 self.persistence.note_flush(!worker.settings.config.save.is_empty());
             }
-            self.spoil_imports();
+            if !changes.flushed_one_slot {
+                self.spoil_imports();
+            }
             self.all_keys_changed(&mut own);
         }
         if !changes.modified.is_empty() {

@@ -52,7 +52,7 @@ pub(crate) fn shown_pinned(
 }
 
 /// Whether a FLUSHDB must leave the pinned databases alone.
-pub(crate) fn spares_pinned(
+pub(super) fn spares_pinned(
     node: &Node,
     session: &Session,
     command: CommandRef,

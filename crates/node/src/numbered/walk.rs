@@ -1,4 +1,4 @@
-//! KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB, confined to one of the router's databases. Patterns and replies have stored names.
+//! KEYS, SCAN, DBSIZE and RANDOMKEY, confined to one of the router's databases. Patterns and replies have stored names.
 //!
 //! SCAN goes slot by slot, so its cursor stays valid when a slot moves. Within a slot the order depends on the process: that part of a
 //! cursor carries a mark of the process, and another one starts the slot again.
@@ -10,19 +10,13 @@ use commands::args::{ScanKind, ScanOptions, cursor};
 use commands::numbered::{Sweep, is_about_database, unwrap_cursor, wrap_cursor};
 use commands::{CommandError, CommandResult, Ctx, Effect, Flags};
 use keyspace::{Database, DbStripe, ExpireRule, KeyOptions, SLOTS};
-use resp::{Args, NoMemory, OwnedArgs, Reply, ReplyMark};
+use resp::{Args, OwnedArgs, Reply, ReplyMark};
 use structures::Entry;
 
 const SLOT_BITS: u32 = SLOTS.ilog2();
 const MARK_BITS: u32 = 16;
-/// Keys in each UNLINK that stands for a FLUSHDB in the log.
-const UNLINK_KEYS: usize = 1000;
-/// Keys after which a step of a cluster client's FLUSHDB ends.
-const FLUSHED_KEYS: usize = 10_000;
 /// Keys that one step of a sweep for FLUSHDB looks at. KEYS and DBSIZE take a whole run of slots in one step, to see one moment.
 const SWEPT_KEYS: usize = 1000;
-/// What a copy of a name takes besides its bytes.
-const NAME_BYTES: usize = 16;
 
 /// The cursor of `SCAN @cursor`, by which a router asks for the spread database slot by slot.
 pub(super) fn spread_cursor(command: CommandRef, args: &Args<'_>) -> Option<u64> {
@@ -83,13 +77,10 @@ pub(crate) fn run(
     let skips_unassigned = !node.settings().config.cluster_require_full_coverage;
     let mut walk = Walk { ctx, view: View { database, options }, mark, skips_unassigned };
     match (command.spec.name, database.slot()) {
-        ("flushdb", Some(slot)) => {
-            return walk.flush(slot..slot + 1, usize::MAX, args).map(|it| it.0);
-        }
         ("keys", Some(slot)) => walk.keys(slot, args.at(1)),
         ("dbsize", Some(slot)) => walk.size(slot),
         ("dbsize", None) if args.len() == 1 => walk.spread_size(),
-        ("randomkey", Some(slot)) => walk.random(slot)?,
+        ("randomkey", Some(slot)) => walk.random(slot),
         (_, Some(slot)) => walk.scan_pinned(slot, args)?,
         (name, None) if spread_cursor(command, args).is_none() => {
             let (start, routes) = sweep_in(args).zip(routes).ok_or(CommandError::SYNTAX)?;
@@ -108,29 +99,6 @@ pub(crate) fn run(
     Ok(Effect::None)
 }
 
-/// A cluster client's FLUSHDB of the spread database, from `next_slot` on. Unless it `is_atomic`, it stops after some keys, so
-/// that other commands get the stripes. `next_slot` is 0 at the end. `flush_all` empties the node's database 0.
-#[cold]
-pub(crate) fn flush_spread(
-    ctx: &mut Ctx<'_, '_>,
-    args: &Args<'_>,
-    next_slot: &mut u16,
-    is_atomic: bool,
-    flush_all: commands::DataFn,
-) -> CommandResult {
-    let (first, mut has_pinned) = (std::mem::take(next_slot), false);
-    ctx.keys.each_stripe(|stripe| has_pinned |= stripe.db(0).pinned().next().is_some());
-    if first == 0 && !has_pinned {
-        return flush_all(ctx, args);
-    }
-    let view = View { database: Database::Spread, options: ctx.keys.options };
-    let mut walk = Walk { ctx, view, mark: 0, skips_unassigned: false };
-    let (effect, end) =
-        walk.flush(first..SLOTS, if is_atomic { usize::MAX } else { FLUSHED_KEYS }, args)?;
-    (ctx.keys.changes.flushed, *next_slot) = (true, end % SLOTS);
-    Ok(effect)
-}
-
 #[derive(Clone, Copy)]
 struct View {
     database: Database,
@@ -138,15 +106,10 @@ struct View {
 }
 
 impl View {
-    fn has(self, entry: &Entry) -> bool {
-        self.database.visible(entry.key()).is_some()
-    }
-
     /// Expired keys are left to the expiry cycle.
     fn shows(self, entry: &Entry) -> bool {
         let KeyOptions { expire, now, .. } = self.options;
-        self.has(entry)
-            && (expire == ExpireRule::Ignore || entry.stamp().is_none_or(|at| at > now.0))
+        expire == ExpireRule::Ignore || entry.stamp().is_none_or(|at| at > now.0)
     }
 }
 
@@ -195,30 +158,10 @@ impl Walk<'_, '_, '_> {
         self.ctx.keys.with_stripe(stripe, |data| look(data.db(db), self.ctx.reply));
     }
 
-    fn names(
-        &mut self,
-        slot: u16,
-        wanted: impl Fn(&Entry) -> bool,
-    ) -> Result<Vec<Box<[u8]>>, NoMemory> {
-        let (mut names, mut fits) = (Vec::<Box<[u8]>>::new(), Ok(()));
-        self.with_reply(slot, |db, reply| {
-            db.walk_slot(slot, &mut |entry| {
-                if wanted(entry) {
-                    let copied =
-                        if names.len() == names.capacity() { size_of_val(&names[..]) } else { 0 };
-                    fits = reply.quota().take(entry.key().len() + NAME_BYTES + copied);
-                    names.extend(fits.map(|()| Box::from(entry.key())));
-                }
-                fits.is_ok()
-            });
-        });
-        fits.map(|()| names)
-    }
-
     fn keys(&mut self, slot: u16, pattern: &[u8]) {
         let (view, start, mut count) = (self.view, self.ctx.reply.mark(), 0);
         self.with_reply(slot, |db, reply| {
-            db.walk_slot(slot, &mut |entry| {
+            db.walk_in(view.database, slot, &mut |entry| {
                 if view.shows(entry) && stdx::glob_match(pattern, entry.key(), false) {
                     reply.bulk(entry.key());
                     count += 1;
@@ -230,9 +173,13 @@ impl Walk<'_, '_, '_> {
     }
 
     fn size(&mut self, slot: u16) {
-        let number = self.view.database.number();
-        let counts = self.in_slot(slot, |db| db.pinned().find(|counts| counts.0 == number));
-        self.ctx.reply.count(counts.map_or(0, |counts| counts.1));
+        let count = self.len(slot);
+        self.ctx.reply.count(count);
+    }
+
+    fn len(&mut self, slot: u16) -> usize {
+        let database = self.view.database;
+        self.in_slot(slot, |db| db.len_in(database, slot))
     }
 
     fn spread_size(&mut self) {
@@ -243,67 +190,23 @@ impl Walk<'_, '_, '_> {
         self.ctx.reply.count(count);
     }
 
-    fn random(&mut self, slot: u16) -> Result<(), NoMemory> {
+    fn random(&mut self, slot: u16) {
         let (view, start, mut names) = (self.view, self.ctx.rng.below(1 << 32) as u32, Vec::new());
         self.in_slot(slot, |db| {
-            db.scan_slot(slot, start, &mut |entry| {
-                names.extend(view.shows(entry).then(|| Box::from(entry.key())));
-            })
+            let mut add = |entry: &Entry| {
+                names.extend(view.shows(entry).then(|| Box::<[u8]>::from(entry.key())));
+                names.is_empty()
+            };
+            let mut has_none = true;
+            db.scan_in(view.database, slot, start, &mut |entry| has_none = add(entry));
+            if has_none {
+                db.walk_in(view.database, slot, &mut add);
+            }
         });
-        if names.is_empty() {
-            names = self.names(slot, |entry| view.shows(entry))?;
-        }
         match names.len() {
             0 => self.ctx.reply.null(),
             len => self.ctx.reply.bulk(&names[self.ctx.rng.below(len as u64) as usize]),
         }
-        Ok(())
-    }
-
-    /// Replicas of any version get the names. Like a real FLUSHDB it publishes no events. It takes no further slot
-    /// once it has `enough` keys, and also returns the first slot that it has left.
-    fn flush(
-        &mut self,
-        mut slots: std::ops::Range<u16>,
-        enough: usize,
-        args: &Args<'_>,
-    ) -> Result<(Effect, u16), CommandError> {
-        if args.len() > 1 + usize::from(args.is(1, "sync") || args.is(1, "async")) {
-            return Err(CommandError::SYNTAX);
-        }
-        let view = self.view;
-        self.ctx.reply.quota().uses_reserve = true;
-        let (mut by_slot, mut count) = (Vec::new(), 0);
-        while count < enough
-            && let Some(slot) = slots.next()
-        {
-            let names = self.names(slot, |entry| view.has(entry))?;
-            count += names.len();
-            by_slot.push(names);
-        }
-        let (names, keys) = (|| by_slot.iter().flatten(), &mut *self.ctx.keys);
-        // The names go into the effect, its record and the log, once their keys are freed.
-        self.ctx.reply.quota().take_with(|| {
-            let logged: usize = names().map(|name| 3 * (name.len() + NAME_BYTES)).sum();
-            let entries = names().filter_map(|name| keys.view(name));
-            logged.saturating_sub(entries.map(|entry| commands::mem::usage(entry, 1)).sum())
-        })?;
-        keys.options.expire = ExpireRule::Ignore;
-        for name in names() {
-            keys.remove(name);
-            keys.signal(name);
-        }
-        keys.options.expire = view.options.expire;
-        keys.dirty(count as u64);
-        self.ctx.reply.ok();
-        let unlink = |names: &[Box<[u8]>]| {
-            let mut command = OwnedArgs::from_parts(&["UNLINK"]);
-            names.iter().for_each(|name| command.push(name));
-            command
-        };
-        // A migration assigns each logged command to one slot.
-        let unlinks = by_slot.iter().flat_map(|names| names.chunks(UNLINK_KEYS)).map(unlink);
-        Ok((Effect::of(unlinks.collect()), slots.start))
     }
 
     /// Fills the page from a place in the slot. Returns the next place, or 0 at the slot's end.
@@ -312,7 +215,7 @@ impl Walk<'_, '_, '_> {
         let mut at = if place % (1 << MARK_BITS) == mark { (place >> MARK_BITS) as u32 } else { 0 };
         self.with_reply(slot, |db, reply| {
             loop {
-                at = db.scan_slot(slot, at, &mut |entry| {
+                at = db.scan_in(view.database, slot, at, &mut |entry| {
                     page.seen += 1;
                     let is_of =
                         |name: &[u8]| name.eq_ignore_ascii_case(entry.type_name().as_bytes());
@@ -363,12 +266,7 @@ impl Walk<'_, '_, '_> {
         loop {
             let (slot, is_open) = (at.slot, routes.moving(at.slot));
             if name == "dbsize" && !is_open && at.place == 0 && !at.is_at_target {
-                counted += self.in_slot(slot, |db| {
-                    let pinned = db
-                        .pinned()
-                        .filter(|counts| Database::Pinned(counts.0).slot() == Some(slot));
-                    db.slot_len(slot) - pinned.map(|counts| counts.1).sum::<usize>()
-                });
+                counted += self.len(slot);
             } else {
                 at.place = self.scan_slot(slot, at.place, &mut page);
             }

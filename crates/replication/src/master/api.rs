@@ -49,6 +49,9 @@ pub const RDB_CAPA: &str = "rdb12";
 /// The same for a replica or follower that has JSON documents and Bloom filters.
 pub const TYPES_CAPA: &str = "json-bloom";
 
+/// The same for one that can apply `FLUSHDB PREFIX`, by which a shard empties one of the router's databases.
+pub const PREFIX_FLUSH_CAPA: &str = "flush-prefix";
+
 /// What a replica announces (`REPLCONF capa`) that can take the stream over a second connection while the data
 /// come over the first. The answer to its PSYNC has this word behind the offset, and then the number of the
 /// first connection. The second one says `REPLCONF stream-beside number`, and asks for the stream from that offset

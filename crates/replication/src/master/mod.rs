@@ -39,8 +39,8 @@ use resp::{Protocol, Reply};
 use stdx::{MonoMs, Prng, ViewAddrs};
 
 pub use api::{
-    BESIDE, JobId, MasterInput, MasterOptions, MasterOutput, OutputLimit, RDB_CAPA, RdbFilter,
-    SEEN_AT_GATEWAY, SyncStats, TYPES_CAPA, Transport, Upstream,
+    BESIDE, JobId, MasterInput, MasterOptions, MasterOutput, OutputLimit, PREFIX_FLUSH_CAPA,
+    RDB_CAPA, RdbFilter, SEEN_AT_GATEWAY, SyncStats, TYPES_CAPA, Transport, Upstream,
 };
 
 pub use failover::{FailoverRequest, FailoverState, FailoverStep};

@@ -330,6 +330,8 @@ impl ReplicaLink {
             beside,
             b"capa",
             crate::TYPES_CAPA.as_bytes(),
+            b"capa",
+            crate::PREFIX_FLUSH_CAPA.as_bytes(),
             // Last: Redis refuses this option, after it has taken the ones before.
             b"version",
             VALKEY_VERSION,
@@ -493,7 +495,20 @@ impl ReplicaLink {
             say(&[b"REPLCONF", b"announced-views", views.to_string().as_bytes()]);
         }
         let (types, beside) = (crate::TYPES_CAPA.as_bytes(), BESIDE.as_bytes());
-        say(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", types, beside, number]);
+        let flush = crate::PREFIX_FLUSH_CAPA.as_bytes();
+        say(&[
+            b"REPLCONF",
+            b"capa",
+            b"eof",
+            b"capa",
+            b"psync2",
+            b"capa",
+            types,
+            b"capa",
+            flush,
+            beside,
+            number,
+        ]);
         let (id, next) = (replid.to_string(), (offset + 1).to_string());
         let mut ask = Vec::new();
         resp::encode_command(&mut ask, &[b"PSYNC", id.as_bytes(), next.as_bytes()]);

@@ -63,6 +63,8 @@ fn the_handshake_is_that_of_a_real_replica() {
             "stream-beside",
             "capa",
             "json-bloom",
+            "capa",
+            "flush-prefix",
             "version",
             "9.1.0",
         ]),

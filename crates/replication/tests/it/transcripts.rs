@@ -354,6 +354,8 @@ fn play_replica(script: &str, options: ReplicaOptions) {
             "stream-beside",
             "capa",
             "json-bloom",
+            "capa",
+            "flush-prefix",
             "version",
             "9.1.0",
         ]),

@@ -1,6 +1,7 @@
 //! Commands on whole databases. They hold every stripe.
 
 use crate::args::int_between_or;
+use crate::numbered::{check_flush, flush_pinned, flushed_by_prefix};
 use crate::{
     AclCategories, Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Flags,
     Group,
@@ -20,6 +21,9 @@ const fn flush_spec(name: &'static str, summary: &'static str) -> CommandSpec {
 /// FLUSHDB [ASYNC | SYNC]
 pub const FLUSHDB: Command<DataFn> =
     Command::new(flush_spec("flushdb", "Removes all keys of the database."), |ctx, args| {
+        if let Some(number) = flushed_by_prefix(args).filter(|_| ctx.env.from_master) {
+            return Ok(flush_pinned(ctx, number));
+        }
         let db = ctx.keys.db;
         flush(ctx, args, Some(db))
     });
@@ -31,9 +35,7 @@ pub const FLUSHALL: Command<DataFn> =
     });
 
 fn flush(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, db: Option<usize>) -> CommandResult {
-    if args.len() > 2 || (args.len() == 2 && !args.is(1, "sync") && !args.is(1, "async")) {
-        return Err(CommandError::SYNTAX);
-    }
+    check_flush(args)?;
     let (removed, tables) = ctx.keys.flush(db);
     ctx.keys.dirty(removed);
     ctx.keys.changes.tables.extend(tables);
