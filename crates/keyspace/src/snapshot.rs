@@ -456,6 +456,8 @@ impl StripePass {
         fate: Fate,
     ) {
         if self.unwanted {
+            let id = entry.parts_head().map(|head| head.id);
+            self.open.retain(|open| Some(open.id) != id);
             self.common.close(entry);
             return;
         }
