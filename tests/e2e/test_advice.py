@@ -104,12 +104,12 @@ def make_replica_differ(group):
     return odd
 
 
-def test_a_master_with_wrong_data_fails_the_verdict_until_the_printed_switchover(group):
+def test_a_master_with_wrong_data_hands_over_and_sets_its_data_aside(group):
     odd = make_replica_differ(group)
     group.run("switchover", "--to", odd.address)
     group.settle()
-    assert "DIFFERS" in group.run("verify", code=1) and odd.cmd("HGET", "order", "state") == "wrong"
-    follow(group, "differing", "switchover", state="degraded")
+    assert odd.cmd("HGET", "order", "state") == "wrong" and "hands over to" in group.run("verify", code=1)
+    wait_gone(group, "differing")
     assert odd.cmd("HGET", "order", "state") == "right"
 
     kept = re.search(r"set aside (\S+rdb)", wait_finding(group, "set-aside", "`redoubt backup restore`")["text"])[1]

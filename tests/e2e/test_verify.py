@@ -54,13 +54,14 @@ def test_a_replica_with_one_changed_value_syncs_again(world):
 
 
 @pytest.mark.full
-def test_other_differences_are_only_reported(world):
-    machines, master, hit = with_one_changed_value(world)
+def test_a_differing_master_hands_over_but_stays_a_copy_while_writes_need_it(world):
+    # A failover that nobody has asked for would repair the machine by a full sync.
+    machines, master, hit = with_one_changed_value(world, "--down-after-milliseconds", 20000)
     master.group("switchover", "--to", hit.address)
     wait_whole(machines)
-    assert "No majority agrees with the master" in master.group("verify", code=1)
     master.group("set", "sync-min-copies", 3)
-    master.group("switchover", "--to", master.address)
+    assert "The master hands over" in master.group("verify", code=1)
+    wait_until(lambda: hit.cmd("HGET", "order", "state") == "right", "clients read the majority's data", SETTLE)
     wait_until(lambda: master.status()["copies"] == 3, "all are copies", SETTLE, 0.2)
     for _ in range(3):
         assert master.group("verify", code=1).count("DIFFERS") == 1

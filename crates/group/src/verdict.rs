@@ -20,7 +20,7 @@ mod tests;
 
 pub use blocked::{why_blocked, why_set_is_blocked};
 pub use data::restore_advice;
-pub use data::{describe_backup_gaps, difference_remedy};
+pub use data::{describe_backup_gaps, difference_remedy, successor_of_differing_master};
 pub use disks::has_slow_disk;
 pub(crate) use machine::CLOCK_SECS;
 pub use machine::{is_impaired, with_disk_error};

@@ -24,6 +24,9 @@ fn words(command: &Command, node: &Node) -> Option<Vec<String>> {
     Some(match command {
         Command::Follow(None) => words(&["replicaof", "no", "one"]),
         Command::Follow(Some((host, port))) => words(&["replicaof", host, &port.to_string()]),
+        Command::SwitchTo((host, port)) => {
+            words(&["failover", "to", host, &port.to_string(), "timeout", "5000"])
+        }
         Command::Set(name, value) => words(&["config", "set", name, value]),
         Command::Retire(rotation) => {
             let user = node.access().find(rotation.user.as_bytes())?.rules();

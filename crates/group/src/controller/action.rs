@@ -138,6 +138,8 @@ pub enum SentinelAction {
 pub enum Command {
     /// Follow this master, or none.
     Follow(Option<At>),
+    /// As the master, switch over to this data node.
+    SwitchTo(At),
     /// Set a directive to a value.
     Set(String, String),
     /// Remove the [expired](Rotation::expired) passwords, and then report the rotation as done.
@@ -157,6 +159,6 @@ pub enum ClusterAction {
     TakeOver,
     /// Become the shard's master in agreement with the present one, whose disk is slow.
     Relieve,
-    /// Obey an operator.
+    /// Obey an operator, or the last comparison of the copies.
     Obey(Order),
 }

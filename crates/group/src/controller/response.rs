@@ -1,18 +1,21 @@
 //! What a machine does about the verdict: it shows it, steps back in elections, gives up the master's role, keeps the log for an
 //! absent machine, and sends its clients away.
 
-use super::action::{Action, ClusterAction, Level, Publication, SentinelAction};
+use super::action::{Action, ClusterAction, Command, Level, Publication, SentinelAction};
 use super::isolation::Isolation;
 use super::readings::Readings;
-use crate::verdict::{has_slow_disk, is_impaired};
+use crate::verdict::{has_slow_disk, is_impaired, successor_of_differing_master};
 use crate::view::{ReplicaSet, View};
-use crate::wire::{Card, Health, Id};
+use crate::wire::{Card, Health, Id, Machine, Order};
 use stdx::MonoMs;
 
 /// By then the other machines have tested their disks too, even those that do not say so. If they share the full one, no successor could be elected.
 const HAND_OVER_MS: u64 = 2000;
 
 const RETRY_MS: u64 = 10_000;
+
+const MASTER_DIFFERS: &str =
+    "Starting a switchover, because the master's data differs from that of most copies.";
 
 /// What it has done so far.
 pub struct Response {
@@ -47,26 +50,18 @@ impl Response {
         }
         out.extend([Action::SetImpaired(is_impaired(view, me)), Action::Show(status.to_fields())]);
         out.push(Action::SetSlowDisk(has_slow_disk(view, me)));
-        // The bus itself replaces a master whose disk has failed, and sentinels one whose data port is closed.
-        let (is_wanted, action) = match view.layout() {
-            None => (should_hand_over(view, me.id), Action::Sentinel(SentinelAction::HandOver)),
-            Some(_) if should_relieve(view.set(me.shard()), me.id) => {
-                (true, Action::Cluster(ClusterAction::Relieve))
-            }
-            Some(_) => (
-                should_take_over(view.set(me.shard()), me.id),
-                Action::Cluster(ClusterAction::TakeOver),
-            ),
-        };
-        self.hands_over_at = self
-            .hands_over_at
-            .or(Some(now + HAND_OVER_MS))
-            .filter(|_| is_wanted && !local.is_stopping);
+        let action = change_of_master(view, me).filter(|_| !local.is_stopping);
+        self.hands_over_at = action.as_ref().and(self.hands_over_at.or(Some(now + HAND_OVER_MS)));
         self.has_tried &= self.hands_over_at.is_some();
         let is_early =
             !self.has_tried && view.layout().is_none() && have_others_tested(view, me.id);
         if self.hands_over_at.is_some_and(|at| now >= at || is_early) {
-            out.push(action);
+            if let Some(Action::Run(_) | Action::Cluster(ClusterAction::Obey(_))) = action {
+                out.push(Action::Log(Level::Warning, MASTER_DIFFERS.into()));
+                // The driver does not report these as taken.
+                self.note_handover(now);
+            }
+            out.extend(action);
         }
         if local.has_router {
             self.keep_log(view.set(me.shard()), me.id, out);
@@ -99,6 +94,27 @@ impl Response {
                 Action::Log(Level::Verbose, line.into()),
             ]);
         }
+    }
+}
+
+/// How this machine should bring about a change of master, if at all.
+fn change_of_master(view: &View, me: &Machine) -> Option<Action> {
+    let set = view.set(me.shard());
+    let sync_master = set.serving().filter(|it| it.health.is_sync);
+    if let Some((master, to)) = sync_master.zip(successor_of_differing_master(set)) {
+        return match view.layout() {
+            None if master.me.id == me.id => {
+                Some(Action::Run(Command::SwitchTo((to.host.clone(), to.data_port))))
+            }
+            Some(_) if to.id == me.id => Some(Action::Cluster(ClusterAction::Obey(Order::Promote))),
+            _ => None,
+        };
+    }
+    // The bus itself replaces a master whose disk has failed, and sentinels one whose data port is closed.
+    match view.layout() {
+        None => should_hand_over(view, me.id).then_some(Action::Sentinel(SentinelAction::HandOver)),
+        Some(_) if should_relieve(set, me.id) => Some(Action::Cluster(ClusterAction::Relieve)),
+        Some(_) => should_take_over(set, me.id).then_some(Action::Cluster(ClusterAction::TakeOver)),
     }
 }
 
@@ -140,7 +156,33 @@ fn have_others_tested(view: &View, me: Id) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::{Action, ClusterAction, Command, change_of_master};
     use crate::view::example::Group;
+    use crate::wire::{Order, Sample, Verification};
+
+    fn actions(group: &mut Group, master: u64, sums: [u64; 3]) -> Vec<Option<Action>> {
+        let findings = (0..).zip(sums.map(|sum| Sample::Digest { sum, keys: 1 })).collect();
+        group.card(1).verification =
+            Some(Verification { findings, master, ..Verification::default() });
+        let view = group.view();
+        view.cards().map(|card| change_of_master(&view, &card.me)).collect()
+    }
+
+    #[test]
+    fn a_master_that_differs_from_a_majority_is_replaced_by_the_fittest_machine_of_that() {
+        let [mut plain, mut shard] = Group::both(3);
+        for group in [&mut plain, &mut shard] {
+            // In the last case another master has made the comparison, so it is repeated first.
+            for (master, sums) in [(0, [1, 1, 1]), (0, [1, 1, 2]), (0, [1, 2, 3]), (1, [2, 1, 1])] {
+                assert_eq!(actions(group, master, sums), [None, None, None], "{sums:?}");
+            }
+            group.vitals(1).disk_error = Some("full".into());
+        }
+        let switch = Action::Run(Command::SwitchTo(("m2".into(), 6380)));
+        assert_eq!(actions(&mut plain, 0, [2, 1, 1]), [Some(switch), None, None]);
+        let promote = Action::Cluster(ClusterAction::Obey(Order::Promote));
+        assert_eq!(actions(&mut shard, 0, [2, 1, 1]), [None, None, Some(promote)]);
+    }
 
     #[test]
     fn a_master_hands_over_only_if_the_others_can_elect() {

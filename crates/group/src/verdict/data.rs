@@ -2,7 +2,7 @@
 
 use super::Finding;
 use crate::view::{ReplicaSet, View};
-use crate::wire::{Code, show_id};
+use crate::wire::{Code, Machine, show_id};
 
 /// A working backup is a few seconds behind. The second limit is for its first point.
 const BACKUP_SECS: u64 = 60;
@@ -63,6 +63,17 @@ pub(super) fn difference(set: ReplicaSet) -> Option<Finding> {
     Some(Finding::failure(Code::Differing, &format!("{} {remedy}", set.verification()?.summary())))
 }
 
+/// The copy that should take over, if the last comparison has found that the serving master differs from a majority.
+pub fn successor_of_differing_master<'a>(set: ReplicaSet<'a>) -> Option<&'a Machine> {
+    let (result, master) = (set.verification()?, set.serving()?.me.id);
+    let majority = result.majority();
+    if result.master != master || !result.minority().contains(&master) {
+        return None;
+    }
+    let copies = set.copies().map(|card| &card.me).filter(|it| majority.contains(&it.id));
+    copies.min_by_key(|it| super::is_impaired(set.view, it))
+}
+
 /// What ends a difference between a set's copies; `None` if there is none.
 pub fn difference_remedy(set: ReplicaSet) -> Option<String> {
     let result = set.verification().filter(|_| !set.differing().is_empty())?;
@@ -79,15 +90,13 @@ pub fn difference_remedy(set: ReplicaSet) -> Option<String> {
         "Such a replica sets its data aside and syncs again. The group then compares the copies once more.".into()
     } else if master.is_none_or(|it| it.me.id != result.master) {
         "The master has changed since. Run `redoubt group verify`.".into()
-    } else if let Some(right) = result
-        .majority()
-        .into_iter()
-        .find(|id| set.is_copy(*id) && result.agrees(*id) == Some(false))
-    {
+    } else if let Some(right) = successor_of_differing_master(set) {
+        let step = match master.is_some_and(|it| it.health.is_sync) {
+            true => format!("The master hands over to {}.", show_id(right.id)),
+            false => "Run `redoubt group switchover`.".into(),
+        };
         format!(
-            "No majority agrees with the master, and clients read its data. Run `redoubt group switchover --to {}`. The former \
-             master then sets its data aside and syncs again.",
-            show_id(right)
+            "Most copies agree with each other. {step} The former master then sets its data aside and syncs again."
         )
     } else if result.is_complete() && result.majority().is_empty() {
         "No majority agrees with the master, or with any other copy. Make the machine that you trust the master. Then, one at a time, \

@@ -207,7 +207,7 @@ fn both_shapes_get_the_same_findings_and_publish_them_whole() {
 
 #[test]
 fn each_kind_of_difference_has_its_remedy() {
-    let switchover = format!("switchover --to {}`", show_id(1));
+    let switchover = format!("hands over to {}.", show_id(1));
     for (sums, min_copies, remedy) in [
         ([1, 1, 2], 2, "once more"),
         ([1, 1, 2], 3, "sync-min-copies 2`"),
