@@ -265,3 +265,32 @@ def test_shards(world):
     assert contents(target) == data
     shards.members(2)[0].kill9()
     assert shards.client(2).mget(keys) == list(keys.values())
+
+
+def test_a_whole_database_is_flushed_on_replicas_of_the_last_release(world):
+    shards = Shards(world, 1, "--down-after-milliseconds", 20000)
+    for machine in shards.machines:
+        machine.kind = RELEASE
+    old, new, away = shards.start().members(1)
+    stop(new)
+    start_upgraded(new)
+    shards.settle()
+    new.group("switchover", "--to", new.address)
+    cache, pages = shards.client(1, new), {f"page:{number}": 1 for number in range(100)}
+    shards.settle()
+    mark = away.log_mark()
+    assert cache.mset(pages) and cache.flushdb()
+    shards.group("verify")
+    assert_no_full_resync({away: mark})
+
+    # Without an old replica attached, the log gets a command that such a replica cannot apply.
+    stop(old)
+    start_upgraded(old)
+    shards.settle()
+    assert cache.mset(pages)
+    stop(away)
+    assert cache.flushdb()
+    away.start()
+    shards.settle()
+    shards.group("verify")
+    assert "Full resync from master" in away.log_since(mark) and "CRITICAL" not in away.log()
