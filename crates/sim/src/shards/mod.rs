@@ -6,6 +6,8 @@
 #[cfg(test)]
 mod blocked;
 mod clients;
+#[cfg(test)]
+mod drained;
 mod episodes;
 mod messages;
 

@@ -262,8 +262,12 @@ fn has_file(program: Program) -> bool {
 fn serve(program: Program, text: String) {
     let instance = runtime::Instance::new("");
     if program == Program::Router {
+        // A last `--password` stands for the environment variable.
+        let (text, password) =
+            text.split_once(" --password ").map_or((&*text, None), |it| (it.0, Some(it.1)));
         let options = <router::Options as clap::Parser>::try_parse_from(text.split_whitespace());
-        let options = options.unwrap_or_else(|error| panic!("invalid arguments: {error}"));
+        let mut options = options.unwrap_or_else(|error| panic!("invalid arguments: {error}"));
+        options.password = password.map(String::from);
         let code = runtime::process::run(|| router::start(instance, options));
         os::process::exit(code.unwrap_or_else(|why| panic!("{why}")).into());
     }
