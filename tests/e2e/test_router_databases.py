@@ -9,9 +9,11 @@ from redis.crc import key_slot
 
 from harness import PRODUCT, encode, wait_until
 from router_support import TAG, OverCluster, Router, move_key_by_key, open_slot, pipeline
+from shards_support import Shards
 from sync_support import others, owner_of
 from test_cluster import address, member, node_id, wait_whole
 from test_router_cluster import KEYS, scan
+from test_shards_promises import CALM, connect
 
 pytestmark = pytest.mark.redoubt_only
 SLOT = key_slot(TAG.encode())
@@ -100,6 +102,12 @@ def check_stored_names_are_refused(spread, queue):
 def test_the_spread_database_cannot_name_the_keys_of_others(world):
     router = route(world, one_shard(world))
     check_stored_names_are_refused(router.raw(), select(router, 1))
+
+
+@pytest.mark.full
+def test_with_shards_a_spread_database_cannot_name_the_keys_of_others(world):
+    machine = Shards(world, 1, "--spread", 0, *CALM).start().members(1)[1]
+    check_stored_names_are_refused(connect(machine), connect(machine, "SELECT 1"))
 
 
 def test_a_script_waits_until_its_whole_database_is_on_one_node(world):
