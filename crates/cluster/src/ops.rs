@@ -123,6 +123,8 @@ impl Cluster {
             self.set_owner(*slot, Some(me));
         }
         self.changed(true);
+        // Gossip can put off the next ping for long, and a node that is promoted meanwhile would take these slots for unowned.
+        self.promise(crate::save::Promise::PongToAll);
         self.finish();
         Ok(())
     }

@@ -405,3 +405,19 @@ fn a_heartbeat_from_before_an_election_does_not_undo_it() {
         assert_eq!(me.expect("it is known").master, Some(id(b'6')));
     }
 }
+
+#[test]
+fn every_node_hears_of_added_slots_once_they_are_on_disk() {
+    let mut bench = Bench::new(&THREE.replace("10001-16383", "10001-16382"));
+    bench.run_ms(200);
+    let conns = bench.connect_all();
+    bench.sent.clear();
+    bench.instant_disk = false;
+    bench.machine.add_slots(bench.now, &[16383]).unwrap();
+    bench.drain();
+    assert!(bench.sent.is_empty());
+    let token = bench.persists.last().unwrap().0;
+    bench.input(Input::Persisted { token });
+    let told = bench.sent.iter().filter(|(_, it)| it.header.slots.contains(16383));
+    assert_eq!((conns.len(), Vec::from_iter(told.map(|it| it.0))), (3, conns));
+}
