@@ -178,6 +178,41 @@ def test_what_does_not_fit_is_refused_under_a_memory_limit(world):
     assert node.digest() == digest and cap.kills() == 0
 
 
+def test_a_short_write_that_would_exceed_maxmemory_is_refused_and_evicts_nothing(world):
+    node, large = world.server(PRODUCT, "maxmemory 20mb", "maxmemory-policy allkeys-lru"), world.server(PRODUCT)
+    ask, zeros, text = node.raw().command, "[" + "0," * 8000 + "0]", json.dumps("y" * 30_000)
+    ask("JSON.SET", "doc", "$", json.dumps({"lists": [[]] * 1600, "texts": [""] * 1600, "objects": [{}] * 1600}))
+    ask("SETBIT", "sparse", 8 * 24 * MIB, 1)
+    large.cmd("BF.RESERVE", "filter", 0.01, 20_000_000)
+    header = large.raw().command("BF.SCANDUMP", "filter", 0)[1]
+    ask("BF.RESERVE", "growing", 0.01, 1000, "EXPANSION", 32768)
+    assert ask("BF.MADD", "growing", *ITEMS)[-1].startswith("OOM")
+    digest, peak = node.digest(), node.peak_rss()
+    for words in [
+        ("JSON.SET", "doc", "$.lists[*]", zeros),
+        ("JSON.MERGE", "doc", "$.objects[*]", f'{{"new":{zeros}}}'),
+        ("JSON.ARRAPPEND", "doc", "$.lists[*]", zeros),
+        ("JSON.ARRINSERT", "doc", "$.lists[*]", 0, zeros),
+        ("JSON.STRAPPEND", "doc", "$.texts[*]", text),
+        ("BF.RESERVE", "new", 0.01, 20_000_000),
+        ("BF.LOADCHUNK", "new", 1, header),
+    ]:
+        assert refusal(node, *words).startswith("OOM"), words[:3]
+    assert node.peak_rss() - peak < 10 * MIB
+    assert (node.digest(), number(node, "stats", "evicted_keys")) == (digest, 0)
+    assert ask("JSON.ARRAPPEND", "doc", "$..*", "1") and ask("JSON.STRAPPEND", "doc", "$.lists[*]", text) == [None] * 1600
+
+    # These are refused once their size is known.
+    node.cmd("CONFIG", "SET", "maxmemory-policy", "noeviction")
+    for words in [
+        ("JSON.MSET", "doc", "$.lists[:60]", zeros, "doc", "$.texts[:60]", zeros),
+        ("BITOP", "NOT", "new", "sparse"),
+        ("RESTORE", "new", 0, large.raw().command("DUMP", "filter")),
+    ]:
+        assert refusal(node, *words).startswith("OOM"), words[:3]
+    assert ask("RESTORE", "new", 0, ask("DUMP", "sparse")) == b"OK" and ask("MEMORY", "USAGE", "new") < MIB
+
+
 def test_an_older_replica_and_the_first_key_keep_each_other_out(world):
     master = world.server(PRODUCT, "repl-diskless-sync-delay 0")
     older = world.server("redis", f"replicaof {master.ip} {master.port}")

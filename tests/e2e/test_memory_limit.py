@@ -112,6 +112,17 @@ def test_a_result_that_does_not_fit_is_refused(world):
     assert cap.kills() == 0
 
 
+def test_the_largest_filter_that_is_accepted_fits_the_address_space(world):
+    node = world.server(PRODUCT, "threads 1")
+    resource.prlimit(node.pid, resource.RLIMIT_AS, (node.rss("VmSize") + 256 * MIB,) * 2)
+    wait_until(lambda: int(node.info("memory").get("container_memory_limit", 0)), "the limit is known")
+    client, capacity = node.raw(), 2**30
+    while (reply := client.command("BF.RESERVE", "seen", 0.01, capacity)) != b"OK":
+        assert reply.startswith("OOM")
+        capacity = capacity * 49 // 50
+    assert capacity > 50_000_000 and client.command("BF.ADD", "seen", "item") == 1
+
+
 def test_a_stalled_replica_is_dropped_in_time(world):
     master, cap = capped(world, 128, "maxmemory 50%")
     replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}")

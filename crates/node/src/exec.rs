@@ -543,13 +543,13 @@ impl Node {
         in_exec: bool,
     ) -> Result<Outcome, CommandError> {
         worker.ran_write |= command.spec.flags.contains(Flags::WRITE);
-        let (start, is_bounded) = (reply.mark(), worker.settings.memory.is_container);
+        let (start, is_container) = (reply.mark(), worker.settings.memory.is_container);
         let is_replicated = from_master || session.importing;
-        if is_bounded && !is_replicated {
+        if !is_replicated {
             if in_exec {
                 reply.quota().for_log = worker.record.bytes_to_append();
             } else {
-                self.memory.begin_request(&worker.settings.memory, reply);
+                self.memory.begin_request(reply);
             }
             requests::begin_command(command.spec, reply);
         }
@@ -581,7 +581,7 @@ impl Node {
                     || !matches!(command.spec.name, "sort" | "sort_ro")
                     || self.may_read_every_key(session, command, args);
                 // Nobody reads this reply, so a pop must not need memory for it.
-                let omits_strings = is_bounded && is_replicated && !env.in_script;
+                let omits_strings = is_container && is_replicated && !env.in_script;
                 if omits_strings {
                     reply.set_limit(Some(reply.len()));
                 }

@@ -440,10 +440,7 @@ fn derive_settings(
             growth: config.bf_expansion_factor,
             scales: true,
         },
-        value_max: [memory.data, limit.total()]
-            .into_iter()
-            .find(|bytes| *bytes > 0)
-            .unwrap_or(u64::MAX),
+        value_max: memory.value_max(),
         reads_every_key: true,
         skips_checksums: false,
     };

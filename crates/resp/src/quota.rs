@@ -14,6 +14,8 @@ pub trait FreeMemory: Sync {
     fn release(&self, bytes: usize);
     /// An estimate of the free bytes, with that part of the reserve.
     fn spare(&self) -> usize;
+    /// Whether the process usually runs close to its limit, as in a container.
+    fn is_tight(&self) -> bool;
 }
 
 /// The request needs more memory than is free.
@@ -54,6 +56,12 @@ impl Quota {
     #[inline]
     pub fn is_limited(&self) -> bool {
         self.source.is_some()
+    }
+
+    /// Whether even a result that is no larger than the stored data is worth measuring beforehand.
+    #[inline]
+    pub fn is_tight(&self) -> bool {
+        self.source.is_some_and(FreeMemory::is_tight)
     }
 
     /// Whether the request has outgrown its first credit.

@@ -1,7 +1,7 @@
 //! Long strings, in pages of 64 KiB.
 //!
 //! Appending to, or writing into, a string of any length costs what is written, never a copy of
-//! the whole. A page that holds only zeros and was never written takes no memory.
+//! the whole. A page that has only ever held zeros takes no memory, so a sparse string is as small after a load as before.
 //!
 //! Copies share their pages, which stand in groups of 64: a copy of 512 MB is 128 pointers, and
 //! whoever writes into a shared string copies one group and one page. So a snapshot takes such a value
@@ -65,15 +65,19 @@ impl PagedStr {
     pub(crate) fn zeroed(len: usize) -> PagedStr {
         let mut new = PagedStr::new();
         new.grow_to(len);
-        for n in 0..len.div_ceil(PAGE_SIZE) {
-            // The allocator need not write to fresh zeros, so this is quick.
-            let page = vec![0; PAGE_SIZE]
-                .into_boxed_slice()
-                .try_into()
-                .expect("the length is that of a page");
-            new.group_mut(n).0[n % GROUP] = Some(Arc::new(page));
+        new.with_all_pages()
+    }
+
+    /// The same string with its pages of zeros allocated.
+    pub(crate) fn with_all_pages(mut self) -> PagedStr {
+        for n in 0..self.len.div_ceil(PAGE_SIZE) {
+            self.group_mut(n).0[n % GROUP].get_or_insert_with(|| {
+                // The allocator need not write to fresh zeros, so this is quick.
+                let page = vec![0; PAGE_SIZE].into_boxed_slice();
+                Arc::new(page.try_into().expect("the length is that of a page"))
+            });
         }
-        new
+        self
     }
 
     /// A byte within the string, to be changed.
@@ -172,8 +176,10 @@ impl PagedStr {
         while !rest.is_empty() {
             let (n, inside) = (at / PAGE_SIZE, at % PAGE_SIZE);
             let (piece, after) = rest.split_at(rest.len().min(PAGE_SIZE - inside));
-            let page = unshared(&mut self.group_mut(n).0[n % GROUP]);
-            page[inside..inside + piece.len()].copy_from_slice(piece);
+            let page = &mut self.group_mut(n).0[n % GROUP];
+            if page.is_some() || piece != &ZEROS[..piece.len()] {
+                unshared(page)[inside..inside + piece.len()].copy_from_slice(piece);
+            }
             at += piece.len();
             rest = after;
         }

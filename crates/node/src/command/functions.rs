@@ -378,15 +378,14 @@ impl Node {
         self.functions_for_load(timed).restore(random, sources, policy, &mut go_on, &mut log)
     }
 
-    /// In a container, a client's library may allocate as much as a script.
+    /// A client's library may allocate as much as a script.
     fn functions_for_load(
         &self,
         is_client: bool,
     ) -> std::sync::MutexGuard<'_, crate::script::Functions> {
         let (budget, mut functions) =
             (&self.shared_settings().memory, lock(&self.scripts.functions));
-        functions.growth_max = (is_client && budget.is_container)
-            .then(|| self.memory.script_growth_max(budget, isize::MAX as usize));
+        functions.growth_max = self.memory.library_growth_max(budget).filter(|_| is_client);
         functions
     }
 

@@ -32,7 +32,7 @@ impl Node {
     ) -> Next {
         let Some(half) = session.half_sorted.take() else { return Next::Continue };
         let mark = reply.mark();
-        self.memory.begin_request(&worker.settings.memory, reply);
+        self.memory.begin_request(reply);
         let result = half.sort.run(args, reply);
         let result = reply.end_command(mark).map_err(CommandError::from).and(result);
         if let Err(error) = &result {

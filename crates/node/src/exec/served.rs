@@ -42,7 +42,7 @@ impl Node {
             }
         };
         let start = reply.mark();
-        self.memory.begin_served(&worker.settings.memory, reply);
+        self.memory.begin_served(reply);
         requests::begin_command(command.spec, reply);
         let env = &mut worker.env;
         env.now = worker.now.unix();

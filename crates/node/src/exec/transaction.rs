@@ -102,12 +102,12 @@ impl Node {
             }
         };
         let start = reply.mark();
-        let is_bounded = worker.settings.memory.is_container && !from_master && !session.importing;
+        let is_bounded = !from_master && !session.importing;
         // Admission has promised this to the writes, so no read before them may take it.
         let promised =
             |command: CommandRef, args: &Args<'_>| 2 * requests::written_bytes(command.spec, args);
         if is_bounded {
-            self.memory.begin_request(&worker.settings.memory, reply);
+            self.memory.begin_request(reply);
             reply.quota().for_queue =
                 multi.queue.iter().map(|(command, args)| promised(command, &args.as_args())).sum();
         }

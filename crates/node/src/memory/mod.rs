@@ -23,7 +23,7 @@ pub use recency::ReadNotes;
 use crate::{Node, Settings, lock};
 use config::Config;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock};
 
 /// Requests and replies below this size are never refused for their size.
 const LARGE_BYTES: usize = 256 << 10;
@@ -97,6 +97,11 @@ impl MemoryBudget {
         if self.data == 0 { u64::MAX } else { (self.data / 10).max(1 << 20) }
     }
 
+    /// The most that one command may store. It would evict every key for more.
+    pub(crate) fn value_max(&self) -> u64 {
+        if self.data == 0 { u64::MAX } else { self.data.max(LARGE_BYTES as u64) }
+    }
+
     /// Whether there is any limit.
     #[inline]
     pub fn is_limited(&self) -> bool {
@@ -129,7 +134,7 @@ pub(crate) struct Memory {
     /// The replicas' output limit is below the configured one.
     limits_replicas: AtomicBool,
     backlog: backlog::Fitted,
-    /// Present once there has been a container's limit.
+    /// Present once the container's or the machine's memory is known.
     gauge: OnceLock<&'static requests::Gauge>,
     pub(crate) defrag: DefragStats,
 }
@@ -166,16 +171,24 @@ impl Memory {
     pub(crate) fn script_growth_max(&self, budget: &MemoryBudget, spare: usize) -> usize {
         (self.last_free().min(spare as i64) / 2).max(budget.reserve() as i64 / 2) as usize
     }
+
+    /// The same for the code that loads a library, which has no quota.
+    pub(crate) fn library_growth_max(&self, budget: &MemoryBudget) -> Option<usize> {
+        self.gauge
+            .get()
+            .map(|gauge| self.script_growth_max(budget, resp::FreeMemory::spare(*gauge)))
+    }
 }
 
 impl Node {
     /// Tells the node how much memory the process may have, at the start and when that changes.
     pub fn set_memory_limit(&self, limit: MemoryLimit) {
         if std::mem::replace(&mut *lock(&self.memory.limit), limit) != limit {
-            if limit.container.is_some() {
-                let gauge =
-                    self.memory.gauge.get_or_init(|| requests::Gauge::leak(Arc::clone(&self.host)));
-                gauge.set_budget(&MemoryBudget::new(&self.settings.load().config, limit));
+            if limit.total() > 0 {
+                self.memory
+                    .gauge
+                    .get_or_init(|| requests::Gauge::leak(&self.host))
+                    .set_limit(limit);
             }
             self.publish_settings();
             self.free_memory();
@@ -293,6 +306,7 @@ impl Node {
     pub fn fit_buffers(&self) {
         let settings = self.settings.load_full();
         self.free_memory();
+        self.memory.gauge.get().inspect(|gauge| gauge.refresh());
         self.fit_backlog(&settings);
         let configured = settings.config.client_output_buffer_limit.replica.hard_bytes;
         let allowed = self.allowance(Buffer::Replica, self.log.stats().histlen);

@@ -1,4 +1,4 @@
-//! Requests on a node whose container has no memory left.
+//! Requests on a node whose container or machine has no memory left.
 
 use super::MemoryLimit;
 use crate::lock;
@@ -65,6 +65,24 @@ fn a_command_that_does_not_fit_is_refused_without_an_effect() {
         ]);
         assert!(kit.line("EXEC") == format!("*3 +OK {error} $1 v"), "{line} in a transaction");
     }
+    assert!(state(&mut kit) == before);
+}
+
+#[test]
+fn outside_a_container_the_machine_is_the_limit() {
+    let mut kit = full_node();
+    kit.node.set_memory_limit(MemoryLimit { container: None, physical: LIMIT, swap: 0 });
+    let (before, error) = (state(&mut kit), format!("-{}", resp::NoMemory::TEXT));
+    let others = [
+        "MGET text text",
+        "XREADGROUP GROUP old c STREAMS stream stream 0 0",
+        "BF.RESERVE new 0.01 1000000",
+        "EVAL \"return redis.pcall('COPY', 'set', 'new')\" 0",
+    ];
+    for line in LARGE.split(',').filter(|line| !line.starts_with("XREADGROUP")).chain(others) {
+        assert!(kit.line(line) == error, "{line}");
+    }
+    assert!(kit.line("EVAL 'return #string.rep(\"x\", 2^22)' 0").contains("not enough memory"));
     assert!(state(&mut kit) == before);
 }
 

@@ -1,4 +1,4 @@
-//! Holds requests to the memory that is free under a container's limit.
+//! Holds requests to the memory that is free in the container, or else on the machine.
 //!
 //! Invariants:
 //!
@@ -6,12 +6,12 @@
 //! 2. A command that is refused has had no effect. The other commands of its transaction or script keep theirs.
 //! 3. A command from a master, the AOF or a slot import has no quota.
 
-use super::{LARGE_BYTES, MemoryBudget};
+use super::{LARGE_BYTES, MemoryBudget, MemoryLimit};
 use crate::Host;
 use commands::{CommandError, CommandSpec, Flags, Group};
 use resp::{Args, FreeMemory, NoMemory, Quota, Reply, ReplyMark};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 
 /// What a blocked command may take in any case. It is little, because one write can serve thousands.
 const SERVED_BYTES: usize = 4 << 10;
@@ -20,40 +20,65 @@ const ARGUMENT_BYTES: usize = 32;
 
 /// The free memory of the process, and the requests' claims on it.
 pub(crate) struct Gauge {
-    host: Arc<dyn Host>,
-    /// The hard limit less the reserve.
+    host: Weak<dyn Host>,
+    is_container: AtomicBool,
+    /// The limit less the reserve.
     usable: AtomicU64,
     /// The part of the reserve for requests that may free memory.
     overdraft: AtomicU64,
     /// Resident bytes beyond those in use, at the last measurement.
     overhead: AtomicU64,
     claimed: AtomicU64,
+    /// The free bytes at the last [`Gauge::refresh`].
+    recent: AtomicU64,
 }
 
 impl Gauge {
     /// It lives as long as the process, so that no request has to count a reference to it.
-    pub(super) fn leak(host: Arc<dyn Host>) -> &'static Gauge {
-        let [usable, overdraft, overhead, claimed] = Default::default();
-        Box::leak(Box::new(Gauge { host, usable, overdraft, overhead, claimed }))
+    pub(super) fn leak(host: &Arc<dyn Host>) -> &'static Gauge {
+        let (host, is_container) = (Arc::downgrade(host), AtomicBool::default());
+        let [usable, overdraft, overhead, claimed, recent] = Default::default();
+        Box::leak(Box::new(Gauge {
+            host,
+            is_container,
+            usable,
+            overdraft,
+            overhead,
+            claimed,
+            recent,
+        }))
     }
 
-    pub(super) fn set_budget(&self, budget: &MemoryBudget) {
-        self.usable.store(budget.hard - budget.reserve(), Relaxed);
-        self.overdraft.store(budget.reserve() / 2, Relaxed);
+    pub(super) fn set_limit(&self, limit: MemoryLimit) {
+        let hard = limit.container.unwrap_or(limit.physical + limit.swap);
+        let reserve = MemoryBudget { hard, ..MemoryBudget::default() }.reserve();
+        self.is_container.store(limit.container.is_some(), Relaxed);
+        self.usable.store(hard - reserve, Relaxed);
+        self.overdraft.store(reserve / 2, Relaxed);
+        self.refresh();
+    }
+
+    pub(super) fn refresh(&self) {
+        self.recent.store(self.free().max(0) as u64, Relaxed);
+    }
+
+    fn ask_host<T: Default>(&self, ask: impl FnOnce(&dyn Host) -> T) -> T {
+        self.host.upgrade().map(|host| ask(&*host)).unwrap_or_default()
     }
 
     pub(super) fn note_resident(&self, bytes: u64) {
-        self.overhead.store(bytes.saturating_sub(self.host.used_memory()), Relaxed);
+        self.overhead
+            .store(bytes.saturating_sub(self.ask_host(|host| host.used_memory())), Relaxed);
     }
 
     fn free(&self) -> i64 {
-        let taken = self.host.used_memory() + self.overhead.load(Relaxed);
+        let taken = self.ask_host(|host| host.used_memory()) + self.overhead.load(Relaxed);
         self.usable.load(Relaxed) as i64 - taken as i64
     }
 
     /// Only a measurement shows freed pages that are still resident, and the buffers of a router in this process.
     fn measure(&self) -> i64 {
-        self.note_resident(self.host.resident_memory());
+        self.note_resident(self.ask_host(|host| host.resident_memory()));
         self.free()
     }
 
@@ -61,7 +86,7 @@ impl Gauge {
         if 16 * bytes <= self.free() || 2 * bytes <= self.measure() {
             return true;
         }
-        self.host.purge_memory();
+        self.ask_host(|host| host.purge_memory());
         bytes <= self.measure() + overdraft
     }
 }
@@ -84,28 +109,33 @@ impl FreeMemory for Gauge {
         self.claimed.fetch_sub(bytes as u64, Relaxed);
     }
 
+    /// Each script asks, so outside a container the cron's figure has to do.
     fn spare(&self) -> usize {
-        self.free().max(0) as usize + self.overdraft.load(Relaxed) as usize
+        let free =
+            if self.is_tight() { self.free().max(0) as u64 } else { self.recent.load(Relaxed) };
+        (free + self.overdraft.load(Relaxed)) as usize
+    }
+
+    fn is_tight(&self) -> bool {
+        self.is_container.load(Relaxed)
     }
 }
 
 impl super::Memory {
     /// Gives a request its quota.
     #[inline]
-    pub(crate) fn begin_request(&self, budget: &MemoryBudget, reply: &mut Reply) {
-        self.set_quota(budget, reply, LARGE_BYTES);
+    pub(crate) fn begin_request(&self, reply: &mut Reply) {
+        self.set_quota(reply, LARGE_BYTES);
     }
 
     /// The same for a command that was blocked.
-    pub(crate) fn begin_served(&self, budget: &MemoryBudget, reply: &mut Reply) {
-        self.set_quota(budget, reply, SERVED_BYTES);
+    pub(crate) fn begin_served(&self, reply: &mut Reply) {
+        self.set_quota(reply, SERVED_BYTES);
     }
 
     #[inline]
-    fn set_quota(&self, budget: &MemoryBudget, reply: &mut Reply, unasked: usize) {
-        if budget.is_container
-            && let Some(gauge) = self.gauge.get()
-        {
+    fn set_quota(&self, reply: &mut Reply, unasked: usize) {
+        if let Some(gauge) = self.gauge.get() {
             reply.set_quota(Quota::new(*gauge, unasked), unasked);
         }
     }

@@ -18,7 +18,7 @@ const WHOLE_MAX: usize = 2 * PAGE_SIZE;
 impl From<Vec<u8>> for Bitmap {
     fn from(bytes: Vec<u8>) -> Bitmap {
         Bitmap(if bytes.len() > WHOLE_MAX {
-            Form::Paged(PagedStr::from_vec(bytes))
+            Form::Paged(PagedStr::from_vec(bytes).with_all_pages())
         } else {
             Form::Whole(bytes.into())
         })
@@ -49,7 +49,7 @@ impl Bitmap {
         if let Form::Paged(pages) = &mut self.0 {
             let mut copy = PagedStr::new();
             pages.pieces().for_each(|piece| copy.append(piece));
-            *pages = copy;
+            *pages = copy.with_all_pages();
         }
     }
 

@@ -96,6 +96,8 @@ fn bitop(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     // The result is computed, and then copied into its key.
     ctx.reply.quota().take(2 * len)?;
     let result = combined(ctx, args, operation, len)?;
+    // The sources may be sparse, and so much smaller than the result.
+    crate::size::check_value(ctx.env, || crate::size::of_text(&result[LEAD..]))?;
     ctx.keys.overwrite_string(dest, &result[LEAD..], SetTtl::Clear);
     if let Some(entry) = ctx.keys.write(dest) {
         // Its encoding is `raw`, also if it is short or looks like a number.

@@ -118,6 +118,8 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let is_summed = !(ctx.env.skips_checksums || has_none);
     let value = restore_within(args.at(3), &decode, is_summed, ctx.reply.quota())
         .map_err(|error| CommandError::owned(error.to_string()).with_detail(error.detail()))?;
+    // A payload may be compressed.
+    crate::size::check_value(ctx.env, || crate::size::of_value(&value))?;
     if let structures::Value::Json(_) | structures::Value::Bloom(_) = value {
         ctx.admit_module_key()?;
     }

@@ -180,7 +180,9 @@ fn read(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, of_group: bool) -> CommandResult
     for n in 0..request.keys {
         ids.push(start_id(ctx, args, &request, n)?);
     }
-    if of_group && ctx.reply.quota().is_limited() {
+    // A request can name one stream many times.
+    let quota = ctx.reply.quota();
+    if of_group && (quota.is_tight() || (quota.is_limited() && request.keys > 1)) {
         room_for_group(ctx, args, &request, &ids)?.secure(ctx.reply)?;
     }
     let mut effects = Vec::new();
