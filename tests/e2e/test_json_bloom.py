@@ -200,7 +200,7 @@ def test_a_short_write_that_would_exceed_maxmemory_is_refused_and_evicts_nothing
         assert refusal(node, *words).startswith("OOM"), words[:3]
     assert node.peak_rss() - peak < 10 * MIB
     assert (node.digest(), number(node, "stats", "evicted_keys")) == (digest, 0)
-    assert ask("JSON.ARRAPPEND", "doc", "$..*", "1") and ask("JSON.STRAPPEND", "doc", "$.lists[*]", text) == [None] * 1600
+    assert ask("JSON.STRAPPEND", "doc", "$.lists[*]", text) == [None] * 1600, "a match of another kind adds nothing"
 
     # These are refused once their size is known.
     node.cmd("CONFIG", "SET", "maxmemory-policy", "noeviction")

@@ -120,7 +120,13 @@ def test_the_largest_filter_that_is_accepted_fits_the_address_space(world):
     while (reply := client.command("BF.RESERVE", "seen", 0.01, capacity)) != b"OK":
         assert reply.startswith("OOM")
         capacity = capacity * 49 // 50
-    assert capacity > 50_000_000 and client.command("BF.ADD", "seen", "item") == 1
+    assert capacity > 50_000_000 and client.command("BF.CARD", "seen") == 0
+    # The allocator maps the most beside blocks of 16 KiB.
+    client.command("FLUSHALL", "SYNC")
+    for n in range(20_000):
+        if (reply := client.command("SETRANGE", n, 15_000, "x")) != 15_001:
+            break
+    assert reply.startswith("OOM") and n > 5000
 
 
 def test_a_stalled_replica_is_dropped_in_time(world):

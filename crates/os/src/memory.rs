@@ -177,7 +177,8 @@ fn address_space_limit() -> Option<u64> {
 }
 
 /// `RLIMIT_AS` also counts code, stacks and the C library's arenas. The most that those have taken is subtracted, in large steps,
-/// so that the result changes seldom.
+/// so that the result changes seldom. A fifth of the rest is lost at worst, because jemalloc maps a spare page for each block of
+/// 16 KiB or more, which no other figure shows.
 fn address_space_for_heap() -> Option<u64> {
     const STEP: u64 = 32 << 20;
     static OUTSIDE_HEAP: AtomicU64 = AtomicU64::new(0);
@@ -186,7 +187,8 @@ fn address_space_for_heap() -> Option<u64> {
     let heap = known(tikv_jemalloc_ctl::stats::mapped::read())
         + known(tikv_jemalloc_ctl::stats::retained::read());
     let outside = all.saturating_sub(heap).next_multiple_of(STEP);
-    Some(limit.saturating_sub(OUTSIDE_HEAP.fetch_max(outside, Relaxed).max(outside)).max(STEP))
+    let for_heap = limit.saturating_sub(OUTSIDE_HEAP.fetch_max(outside, Relaxed).max(outside));
+    Some((for_heap / 5 * 4).max(STEP))
 }
 
 /// Bytes that the process can still take under its cgroup's limit and its address space limit; `None` without either.
