@@ -204,9 +204,12 @@ def test_a_short_write_that_would_exceed_maxmemory_is_refused_and_evicts_nothing
 
     # These are refused once their size is known.
     node.cmd("CONFIG", "SET", "maxmemory-policy", "noeviction")
+    ask("RPUSH", "names", *["name"] * 25)
+    ask("SET", "name", "y" * MIB)
     for words in [
         ("JSON.MSET", "doc", "$.lists[:60]", zeros, "doc", "$.texts[:60]", zeros),
         ("BITOP", "NOT", "new", "sparse"),
+        ("SORT", "names", "BY", "nosort", "GET", "*", "STORE", "new"),
         ("RESTORE", "new", 0, large.raw().command("DUMP", "filter")),
     ]:
         assert refusal(node, *words).startswith("OOM"), words[:3]

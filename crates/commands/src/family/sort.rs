@@ -457,6 +457,8 @@ fn store_list(
         // In the effect, its record, the log and the AOF's buffer.
         quota.take_with(|| list.iter().map(|it| 4 * size::in_reply(it.elem())).sum())?;
     }
+    // Each GET can repeat a large value for every element.
+    size::check_value(ctx.env, || list.mem_usage())?;
     let len = list.len();
     ctx.keys.dirty((len as u64).saturating_sub(1));
     store(ctx, dest, Value::List(list), len, EventClass::LIST, "sortstore")
