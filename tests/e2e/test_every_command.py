@@ -13,7 +13,7 @@ import pytest
 from backup_support import Archive, ask_all
 from harness import PRODUCT, RELEASE, RELEASES, RespError, encode, text, wait_until
 
-pytestmark = pytest.mark.redoubt_only
+pytestmark = [pytest.mark.full, pytest.mark.redoubt_only]
 FAR = 4_000_000_000
 LIBRARY = """#!lua name=lib
 redis.register_function('f', function(keys) return redis.call('DEL', keys[1]) end)
@@ -235,7 +235,7 @@ def assert_same(expected, node):
 
 
 LAST_RELEASE = pytest.param(RELEASE, marks=[
-    pytest.mark.full, pytest.mark.upgrade, pytest.mark.skipif(not RELEASES[RELEASE], reason="needs the last release"),
+    pytest.mark.upgrade, pytest.mark.skipif(not RELEASES[RELEASE], reason="needs the last release"),
 ])
 
 
