@@ -253,7 +253,8 @@ def test_a_script_whose_error_imitates_a_refusal_runs_once(world, over, replay):
     errors += ["ERR The script's own error: x"]
     body = "redis.call('INCR', KEYS[1]) return redis.error_reply(ARGV[1])"
     connection, direct = deployment.router.raw(), deployment.master.raw()
-    connection.command("FUNCTION", "LOAD", f"#!lua name=l\nredis.register_function('f', function(KEYS, ARGV) {body} end)")
+    library = f"#!lua name=l\nredis.register_function('f', function(KEYS, ARGV) {body} end)"
+    assert connection.command("FUNCTION", "LOAD", library) == b"l"
     raising = body.replace("return redis.error_reply(ARGV[1])", "error(redis.error_reply(ARGV[1]))")
     for error in errors:
         for call in ("EVAL", body), ("FCALL", "f"), ("EVAL", raising):

@@ -9,7 +9,7 @@ from redis.crc import key_slot
 
 from group_shapes import Group
 from harness import PRODUCT, encode, wait_until
-from router_support import OverCluster, OverGroup, Router
+from router_support import OverCluster, OverGroup
 from shards_support import Shards
 from test_router import lone
 from test_router_replay import Site
