@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from harness import PRODUCT, encode
+from harness import NEWER, PRODUCT, encode
 from router_support import OverCluster, OverGroup
 from test_router import lone
 
@@ -48,6 +48,14 @@ def test_over_a_cluster(world):
     # Inside MULTI, it refuses commands that change the connection's state.
     for talk in conversations(["PING", "INCR n", "GET"]):
         assert transcript(router, *talk) == transcript(single, *talk), talk
+
+
+@pytest.mark.skipif(not NEWER, reason="it comes from conda-forge: install micromamba")
+def test_a_data_node_answers_as_redis(world):
+    ours, theirs = world.server(PRODUCT), world.server("redis-8.8")
+    # After a queued CLIENT REPLY, Redis sends only a part of EXEC's array.
+    for talk in conversations(CHANGES + OTHERS):
+        assert transcript(ours, *talk) == transcript(theirs, *talk), talk
 
 
 @pytest.mark.parametrize("mode", ["OFF", "SKIP"])

@@ -125,7 +125,10 @@ fn reset(cx: &mut NodeCtx<'_, '_>, _args: &Args<'_>) -> Result {
     cx.keys.db = 0;
     cx.session.set_protocol(Protocol::Resp2);
     cx.reply.set_protocol(Protocol::Resp2);
-    cx.session.reply_mode = crate::ReplyMode::On;
+    // As in Redis, CLIENT REPLY SKIP still applies to this reply.
+    if cx.session.reply_mode != crate::ReplyMode::Skip {
+        cx.session.reply_mode = crate::ReplyMode::On;
+    }
     cx.session.info.no_evict.store(false, Relaxed);
     cx.session.info.maint.store(false, Relaxed);
     cx.session.info.no_touch.store(false, Relaxed);

@@ -3,6 +3,7 @@
 use super::link::{Expected, Health};
 use super::queue::{Completion, Finish, Traits};
 use super::setup::Setup;
+use super::state::ReplyMode;
 use super::{Context, Pace, Session};
 use crate::cluster::Merged;
 use crate::command::{Command, Kind};
@@ -64,7 +65,8 @@ impl Session {
             match traits.kind {
                 _ if frame::is_error(&reply) => {}
                 Kind::Reply => traits.is_silent = !args.as_args().is(2, "on"),
-                Kind::Reset => traits.is_silent = false,
+                // RESET ends CLIENT REPLY OFF before its reply, but not SKIP.
+                Kind::Reset if self.state.reply_mode == ReplyMode::Off => traits.is_silent = false,
                 _ => {}
             }
             self.change_state(cx, command, args, &reply);
