@@ -78,6 +78,9 @@ pub struct Application {
     threads: Vec<JoinHandle<()>>,
 }
 
+/// One step of a client.
+type Work = fn(&Shard, &mut Client) -> io::Result<()>;
+
 /// The three clients of one shard.
 struct Shard {
     router: SocketAddr,
@@ -122,9 +125,15 @@ impl Application {
         let shards: Vec<Arc<Shard>> = TAGS[..count].iter().map(shard).collect();
         let mut threads = Vec::new();
         for shard in &shards {
-            for work in [Shard::produce, Shard::consume, Shard::listen] {
+            // A cluster keeps no messages, so its router disconnects subscribers in a failover.
+            let clients: [(Work, bool); 3] = [
+                (Shard::produce, false),
+                (Shard::consume, false),
+                (Shard::listen, group.options.cluster),
+            ];
+            for (work, may_fail) in clients {
                 let shard = Arc::clone(shard);
-                threads.push(thread::spawn(move || shard.keep_connected(work)));
+                threads.push(thread::spawn(move || shard.keep_connected(work, may_fail)));
             }
         }
         Application { shards, threads }
@@ -212,8 +221,8 @@ impl Shard {
         connection(MACHINE, &self.password, LOGIN_TIMEOUT).log_in(&self.router.into())
     }
 
-    /// Repeats `work` on one connection, and on a new one after each error.
-    fn keep_connected(&self, work: fn(&Shard, &mut Client) -> io::Result<()>) {
+    /// Repeats `work` on one connection, and on a new one after each error. Errors are counted unless it `may_fail`.
+    fn keep_connected(&self, work: Work, may_fail: bool) {
         while self.goes_on() {
             let outcome = self.connect().and_then(|mut link| {
                 link.set_timeout(POLL);
@@ -223,7 +232,7 @@ impl Shard {
                 Ok(())
             });
             if outcome.is_err() && self.goes_on() {
-                self.seen().errors += 1;
+                self.seen().errors += u64::from(!may_fail);
                 thread::sleep(RETRY_PAUSE);
             }
         }
