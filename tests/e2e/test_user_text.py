@@ -1,4 +1,4 @@
-"""Text from users adds no line to INFO, the metrics or the log. `crates/node/src/tests/user_text.rs` has each directive and name."""
+"""Text from users adds no line to INFO, the metrics or the log. The node's unit tests try each directive and name."""
 
 import re
 import urllib.request
@@ -40,7 +40,8 @@ def test_a_server(world):
     for text in TEXTS:
         assert server.cmd("CONFIG", "SET", "availability-zone", text) == "OK"
         assert check_info(server)["errorstat_order"] == {"count": 1}
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{server.ip}:{port}/metrics") as reply:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"http://{server.ip}:{port}/metrics") as reply:
         samples = [line for line in reply.read().decode().splitlines() if not line.startswith("#")]
     assert 'redis_errors_total{err="order"} 1' in samples and all(map(SAMPLE.fullmatch, samples))
     check_log(server)

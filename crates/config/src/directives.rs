@@ -584,7 +584,7 @@ directives! {
         cluster_allow_reads_when_down: bool = "cluster-allow-reads-when-down", BOOL, "no", Runtime, 0, "Answer reads when the cluster is down.";
         cluster_allow_pubsubshard_when_down: bool = "cluster-allow-pubsubshard-when-down", BOOL, "yes", Runtime, 0, "Sharded pub/sub when the cluster is down.";
         cluster_slot_stats_enabled: bool = "cluster-slot-stats-enabled", BOOL, "no", Runtime, 0, "Count time and bytes per slot, for CLUSTER SLOT-STATS (since Valkey 8).";
-        walk_whole_databases: bool = "walk-whole-databases", BOOL, "no", Runtime, 0, "With `--shards` and a spread database 0, let KEYS, SCAN, RANDOMKEY and DBSIZE on the data port include the whole databases (Redoubt only).";
+        walk_whole_databases: bool = "walk-whole-databases", BOOL, "no", Runtime, 0, "With `--shards`, let KEYS, SCAN, RANDOMKEY and DBSIZE on the data port include the whole databases (Redoubt only).";
         cluster_link_sendbuf_limit: u64 = "cluster-link-sendbuf-limit", memory(0, u64::MAX), "0", Runtime, 0, "Pending bytes that close a bus link; 0 = no limit.";
         cluster_announce_ip: Text = "cluster-announce-ip", UNSET, "", Runtime, 0, "Address announced to other nodes.";
         cluster_announce_port: u16 = "cluster-announce-port", int(0, 65535), "0", Runtime, 0, "Port announced to other nodes.";
