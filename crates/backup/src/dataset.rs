@@ -351,3 +351,29 @@ fn keys(space: &Keyspace, db: usize, now: UnixMs) -> Keys<'_> {
         KeyOptions { now, expire, notify: 0, touch: false, policy },
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_commands_replay_as_the_server_that_logged_them_ran_them() {
+        for (version, document) in [
+            ("8.8.0", r#"{"a":[],"r":{"r":{"h":1},"h":1}}"#),
+            ("7.4.0", r#"{"a":[],"r":{"r":{},"h":1}}"#),
+        ] {
+            let rdb =
+                [b"REDIS0010\xfa\x09redis-ver\x05", version.as_bytes(), b"\xff", &[0; 8]].concat();
+            let mut dataset = Dataset::new(Build::default());
+            dataset.load(&rdb[..]).unwrap();
+            for line in [
+                r#"JSON.SET d $ {"a":[1],"r":{"r":{}}}"#,
+                "JSON.ARRPOP d FORMAT EXPAND $.a",
+                r#"JSON.MERGE d $..r {"h":1}"#,
+            ] {
+                dataset.query(0, &Vec::from_iter(line.split(' '))).unwrap();
+            }
+            assert_eq!(dataset.query(0, &["JSON.GET", "d"]).unwrap().as_str(), Some(document));
+        }
+    }
+}
