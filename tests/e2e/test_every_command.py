@@ -1,7 +1,7 @@
 """What a master accepts, every copy can apply: a replica, the AOF and a backup end with the master's data.
 
-The commands and their options come from COMMAND and COMMAND DOCS. A new write or option fails here until the tables below
-have values with which it changes data.
+The commands and their options come from COMMAND and COMMAND DOCS. A new write or option fails here until the tables
+below have values with which it changes data.
 """
 
 import itertools
@@ -46,16 +46,19 @@ VALUES = {
     "bitop operation": ["AND", "NOT", "ONE"], "pfdebug subcommand": ["TODENSE"], "index1": [2], "index2": [3],
     "ifeq-value": [10], "delifeq value": [10], "ifne-digest": ["0" * 16], "ifdne-digest": ["0" * 16],
     "lowerbound": [0], "upperbound": [10, 99], "restore ttl": [0, FAR * 1000], "restore-asking ttl": [0, FAR * 1000],
-    "sorted-set min": [0, "-"], "sorted-set max": [2, "+"], "sorted-set start": [0, "-"], "sorted-set stop": [1, "+"],
+    "sorted-set min": [0, "-"], "sorted-set max": [2, "+"],
+    "sorted-set start": [0, "-"], "sorted-set stop": [1, "+"],
     "geo member": ["m"], "geoadd longitude": [2], "longitude": [0, 1, 2], "latitude": [0, 1, 2],
-    "radius": [500_000], "geosearch count": [1, 3], "geosearchstore count": [1, 3],
+    "radius": [500_000],
+    "geosearch count": [1, 3], "geosearchstore count": [1, 3],
     "stream id": ["1-1", "1-2", "1-5", "2-1"], "xreadgroup id": [">", 0], "stream start": ["-"], "stream end": ["+"],
     "group": ["g"], "groupname": ["g", "new"], "consumer": ["c"], "consumername": ["c", "new"], "min-idle-time": [0],
     "threshold": [1, 2], "last-id": ["9-9"], "entries_added": [99], "max_deleted_entry_id": ["1-1"], "stream-id": ["1-1"],
     "stream milliseconds": [1], "stream count": [1, 100], "idmp-duration": [5000], "idmp-maxsize": [7],
     "path": ["$.a", ".n", "$.b", "$.s", "$.s ", "$..o", "$[?(@k==1)] .k", "$.a[-0]", "$", "format", "$.new", "$.b ", "$. n"],
     "json value": [1, '"y"', '{"z":[0.5]}', "[0.5]"],
-    "item": ["new"], "error": [0.01], "error_rate": [0.01], "capacity": [50], "bf.scandump iterator": [0],
+    "item": ["new"], "error": [0.01], "error_rate": [0.01], "capacity": [50],
+    "bf.scandump iterator": [0],
     "script": [SCRIPT, "return 1"], "function": ["f", "read"], "function-code": [LIBRARY], "library-name": ["lib"],
     "host": ["127.0.0.1"], "migrate timeout": [30_000], "migrate username": ["default"],
 }
@@ -119,18 +122,19 @@ class Command:
     def prepare(self, words, state, prefix):
         """The commands that make fresh keys, and the words with the names of those keys."""
         kind = FIXTURE_OF.get(self.name, self.group if self.group in FIXTURES else "string")
-        setup = {
-            "scripting": [["FUNCTION", "LOAD", "REPLACE", LIBRARY] if "load" not in self.name else ["FUNCTION", "FLUSH"]],
-        }.get(self.group, [])
-        if self.name == "function|restore":
-            setup = [["FUNCTION", "FLUSH"]]
+        setup = []
+        if self.name in ("function|load", "function|restore"):
+            setup.append(["FUNCTION", "FLUSH"])
+        elif self.group == "scripting":
+            setup.append(["FUNCTION", "LOAD", "REPLACE", LIBRARY])
         for number in [word for word in words if isinstance(word, Key)]:
             key = f"{prefix} {number}"
             if state == "missing" or (state == "first" and number > 0):
                 continue
             setup += [[name, key, *rest] for name, *rest in FIXTURES[kind]]
             if kind == "stream":
-                setup += [["XGROUP", "CREATE", key, "g", 0], ["XREADGROUP", "GROUP", "g", "c", "COUNT", 2, "STREAMS", key, ">"]]
+                setup.append(["XGROUP", "CREATE", key, "g", 0])
+                setup.append(["XREADGROUP", "GROUP", "g", "c", "COUNT", 2, "STREAMS", key, ">"])
                 setup.append(["XACK", key, "g", "1-1"])
             if state == "expiring":
                 setup += [["EXPIRE", key, 100_000], *[["HEXPIRE", key, 100_000, "FIELDS", 1, "f"]] * (kind == "hash")]
@@ -169,7 +173,7 @@ def run(connection, setup, requests):
 
 
 def examples_of(command, connection, numbers):
-    """Draws until the command and each option have succeeded, for a write with an effect. Also returns what never did."""
+    """Draws until the command and each option succeed, for a write with an effect. Also returns what never did."""
     rng, examples, seen = random.Random(command.name), [], set()
     wanted = {command.name} | {it for it in tokens(command.arguments) if f"{command.name} {it}" not in LEFT_OUT}
     for count in range(1000):
@@ -259,7 +263,8 @@ def test_every_copy_applies_every_command(world, replica_kind):
                 setup, request = command.prepare(words, state, f"{command.name} {next(numbers)}")
                 way, protocol, requests = list(ways(command, request))[index]
                 reply, _ = run(connections[protocol], setup, requests)
-                for error in [it for it in (reply if isinstance(reply, list) else [reply]) if isinstance(it, RespError)]:
+                replies = reply if isinstance(reply, list) else [reply]
+                for error in [it for it in replies if isinstance(it, RespError)]:
                     assert re.search("on RESP2|not allowed|contains a number", error), (way, protocol, request, error)
 
     expected, offset = state_of(master), master.offset()

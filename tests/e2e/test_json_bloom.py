@@ -266,7 +266,9 @@ def test_an_aof_of_redis_loads_to_the_same_document(world):
     assert node.cmd("JSON.GET", "doc") == AS_IN_REDIS
 
 
-@pytest.mark.parametrize(("version", "document"), [(b"8.8.0", AS_IN_REDIS), (b"7.4.0", AS_IN_RELEASE)], ids=["redis", "release"])
+@pytest.mark.parametrize(
+    ("version", "document"), [(b"8.8.0", AS_IN_REDIS), (b"7.4.0", AS_IN_RELEASE)], ids=["redis", "release"],
+)
 def test_a_stream_means_what_its_master_meant(world, version, document):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(SETTLE)
