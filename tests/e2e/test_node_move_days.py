@@ -252,8 +252,10 @@ def test_a_certificate_for_another_name_is_refused(world, certs):  # noqa: F811
     for machine in lenient, right:
         wait_note(machine, "Every machine has the data")
     own_ca = "--cacert", certs.ca.cert
-    for options, works in ([], False), (["--sni", "localhost"], True), (own_ca, True), ([*own_ca, "--check-name"], False):
-        for line in ["cli", "-h", "127.0.0.2", "-p", port, "--tls", *options, "ping"], ["doctor", f"127.0.0.2:{port}", "--tls", *options]:
+    choices = ([], False), (["--sni", "localhost"], True), (own_ca, True), ([*own_ca, "--check-name"], False)
+    for options, works in choices:
+        ping = "cli", "-h", "127.0.0.2", "-p", port, "--tls", *options, "ping"
+        for line in ping, ["doctor", f"127.0.0.2:{port}", "--tls", *options]:
             assert ("is not for 127.0.0.2" not in tool(*line, **trust)[1]) == works, line
 
 

@@ -80,7 +80,8 @@ def test_a_stranger_at_a_masters_address_learns_no_secret(world, shape, kinds):
     first, second = (it for it in machines if it is not gone)
     bus = [it["place"]["bus_port"] for it in saved(gone)["roster"]["machines"].values()
            if shape and it["data_port"] == gone.data_port]
-    layout = ["--cluster", f"{first.ip}:{first.data_port}", "--spread", "none"] if shape else ["--sentinel", first.address]
+    cluster = "--cluster", f"{first.ip}:{first.data_port}", "--spread", "none"
+    layout = cluster if shape else ("--sentinel", first.address)
     router = Router(world, *layout, REDOUBT_ROUTER_PASSWORD=PASSWORD)
     clients = [Raw(it.ip, it.port, SETTLE) for it in (router, first, second)]
     assert all(it.command("AUTH", "app", "app-secret") == b"OK" and it.command("INCR", "n") for it in clients)
@@ -208,7 +209,8 @@ def test_an_open_sentinel_takes_changes_only_with_the_datas_password(world, line
         ["SENTINEL", "MONITOR", "other", "127.0.0.1", 2, 1], ["SENTINEL", "REMOVE", "other"], ["ACL", "SETUSER", "x"],
         ["CLIENT", "KILL", "ID", 999],
     ]
-    lookups = [["SENTINEL", "MASTERS"], ["SENTINEL", "IS-MASTER-DOWN-BY-ADDR", "127.0.0.1", 1, 0, "*"], ["ROLE"], ["INFO"]]
+    vote = ["SENTINEL", "IS-MASTER-DOWN-BY-ADDR", "127.0.0.1", 1, 0, "*"]
+    lookups = [["SENTINEL", "MASTERS"], vote, ["ROLE"], ["INFO"]]
 
     def refused(commands):
         return [isinstance(reply := remote.command(*it), RespError) and reply.split()[0] for it in commands]

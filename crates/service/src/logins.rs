@@ -122,8 +122,7 @@ pub fn users_stamp(node: &node::Node) -> Vec<u64> {
 #[derive(Default)]
 pub struct Installed {
     members: Logins,
-    /// The sentinel's users were made from these, and from whether the group had guests and the logins were in doubt.
-    sentinel_users: Option<(Arc<Vec<User>>, [Logins; 2], [bool; 2])>,
+    sentinel_users: Option<Sources>,
     /// The connections of old passwords were last closed for these ended overlaps and these users.
     ended: (Vec<Rotation>, Arc<Vec<User>>),
 }
@@ -165,6 +164,10 @@ fn install_proofs(options: &Options, roles: &Roles, saved: &Saved) {
         roles.router.iter().for_each(|it| it.role().proofs().require());
     }
 }
+
+/// What the sentinel's users were made from: the group's users, the logins of the active and the replaced machines, and whether the
+/// group had guests and the logins were in doubt.
+type Sources = (Arc<Vec<User>>, [Logins; 2], [bool; 2]);
 
 /// See [`of_members`].
 type Logins = BTreeMap<String, Vec<String>>;
