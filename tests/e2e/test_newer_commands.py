@@ -213,7 +213,7 @@ def test_other_types_are_refused_by_name(world, write, name):
     mark = ours.log_mark()
     ours.start(wait=False)
     assert ours.process.wait(PATIENCE) != 0
-    ours.wait_log(f"unsupported type.*{name}.*key 'k'", mark)
+    ours.wait_log(f"unsupported type.*{name}.*key .redacted", mark)
 
 
 @pytest.mark.parametrize("kind", [REDIS, VALKEY])

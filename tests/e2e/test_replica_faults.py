@@ -44,7 +44,7 @@ def doctor(node, *options):
     ("SET a secret NEWOPTION", "syntax error"),
     ("ARSET k 0 secret", "arrays are not supported"),
     ("APPEND a b c", "wrong number"),
-    ("XGROUP NEWSUBCOMMAND s", "NEWSUBCOMMAND"),
+    ("XGROUP NEWSUBCOMMAND s", "unknown subcommand"),
     ("SELECT 99", "DB index"),
     ("LPUSH a x", "WRONGTYPE"),
     ("MULTI; SET a 2; FOREIGN a; EXEC", "FOREIGN"),
@@ -117,12 +117,14 @@ def test_a_command_that_is_renamed_on_the_replica_is_applied(world):
     assert "replica_fault" not in replica.info("replication")
 
 
-def test_user_data_can_be_kept_out_of_the_log(world):
+@pytest.mark.parametrize("shows", [False, True])
+def test_user_data_stays_out_of_the_log_unless_it_is_asked_for(world, shows):
     master = PlayedMaster(world, PRODUCT)
-    master.replica.cmd("CONFIG", "SET", "hide-user-data-from-log", "yes")
+    if shows:
+        master.replica.cmd("CONFIG", "SET", "hide-user-data-from-log", "no")
     master.link.send(stream("XCLAIM secret g c 0 1-1"))
     master.replica.wait_log("Replication stopped.*XCLAIM: NOGROUP")
-    assert "secret" not in master.replica.log()
+    assert ("secret" in master.replica.log()) == shows
 
 
 def test_only_an_operator_can_promote_it(world):

@@ -101,7 +101,7 @@ def test_no_client_reads_a_secret_and_a_new_password_renews_them(world):
     for machine in others(machines, master):
         machine.kill9()
     for machine in machines:
-        assert public_files_with(machine.data, PASSWORD, "renewed", "shop-secret", *secrets) == []
+        assert [it for it in machine.data.rglob("*") if it.suffix != ".tmp" and it.stat().st_mode & 0o077] == []
 
 
 @pytest.mark.full

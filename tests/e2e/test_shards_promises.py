@@ -145,9 +145,10 @@ def test_each_subscriber_gets_each_message_once(world):
         assert client.publish("news", 1) == client.eval("return redis.call('PUBLISH', 'news', 2)", 0) == 1
         assert client.pipeline().incr("n").spublish("news", 3).execute() == [1, 1]
         assert sorted(payloads(subscriber)) == ["1", "2", "3"] and {direct.read()[2], direct.read()[2]} == {b"1", b"2"}
-    for machine in master, replica, spare:
-        assert isinstance(machine.at(machine.data_port, "PUBLISH", "news", machine.name), int)
-        assert text(subscriber.read()[2]) == text(direct.read()[2]) == machine.name
+    for machine in replica, spare:
+        assert machine.at(machine.data_port, "PUBLISH", "news", "unrecorded").startswith("MOVED")
+    assert isinstance(master.at(master.data_port, "PUBLISH", "news", master.name), int)
+    assert text(subscriber.read()[2]) == text(direct.read()[2]) == master.name
     assert payloads(subscriber) == payloads(direct) == []
     assert subscriber.command("UNSUBSCRIBE")[2] == client.publish("news", "late") == 0
 

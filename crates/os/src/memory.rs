@@ -171,12 +171,22 @@ pub fn container_limit() -> Option<u64> {
     limits.into_iter().flatten().min().filter(|limit| limit < TOTAL.get_or_init(total))
 }
 
+/// Keeps glibc from reserving 64 MiB of address space for each thread that calls it. A thread that starts late would take that from
+/// what `RLIMIT_AS` has left for the data. Only the C library itself allocates there.
+pub fn use_one_libc_arena() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the call takes two integers, and locks the allocator's state itself.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 1);
+    }
+}
+
 fn address_space_limit() -> Option<u64> {
     if_simulated!(None);
     rustix::process::getrlimit(rustix::process::Resource::As).current
 }
 
-/// `RLIMIT_AS` also counts code, stacks and the C library's arenas. The most that those have taken is subtracted, in large steps,
+/// `RLIMIT_AS` also counts code, stacks and the C library's heap. The most that those have taken is subtracted, in large steps,
 /// so that the result changes seldom. A fifth of the rest is lost at worst, because jemalloc maps a spare page for each block of
 /// 16 KiB or more, which no other figure shows.
 fn address_space_for_heap() -> Option<u64> {

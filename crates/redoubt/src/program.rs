@@ -122,6 +122,7 @@ pub fn node(args: &[Vec<u8>], sentinel: bool, environment: Option<&Environment>)
 
 /// From now on no thread waits for the log, and a panic or a fatal signal leaves a report there and ends the process.
 pub fn begin_serving() {
+    os::memory::use_one_libc_arena();
     // Without that thread, each writes its own lines.
     runtime::log::write_in_background().unwrap_or_else(|why| runtime::log::warning(&why));
     server::SLOW_BUILD.into_iter().for_each(runtime::log::warning);

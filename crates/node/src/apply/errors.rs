@@ -69,10 +69,9 @@ pub(super) fn describe(node: &Node, command: &str, error: &str) -> String {
     format!("{}: {error}", command.to_ascii_uppercase()).replace(char::is_control, "?")
 }
 
-/// An error may quote keys and arguments. With `hide-user-data-from-log`, only its code is kept.
+/// An error may cite keys, values and paths. With `hide-user-data-from-log`, it ends before its first quote, digit or symbol.
 pub(super) fn for_log<'a>(node: &Node, error: &'a str) -> &'a str {
-    match error.split_once(' ') {
-        Some((code, _)) if node.settings.load().config.hide_user_data_from_log => code,
-        _ => error.trim_end(),
-    }
+    let hides = node.settings.load().config.hide_user_data_from_log;
+    let may_be_data = |c: char| hides && !c.is_ascii_alphabetic() && c != ' ';
+    error.split(may_be_data).next().unwrap_or_default().trim_end()
 }

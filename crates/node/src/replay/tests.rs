@@ -179,7 +179,7 @@ fn a_write_that_fails_on_a_replica_stops_the_stream_after_the_writes_before_it()
     group.master.check(&[("router batch 1 0", ""), ("incr n", ":1"), ("incr n", ":2")]);
     let good = group.master.node.log.offset();
     group.master.check(&[("incr text", ":1"), ("incr n", ":3")]);
-    let mut replica = Kit::new(|config| config.hide_user_data_from_log = false);
+    let mut replica = Kit::default();
     replica.line("set text word");
     let (mut replica, failure) = apply(replica, &group.stream(), 10_000);
     assert!(failure.is_some_and(|it| it.contains("not an integer")));
