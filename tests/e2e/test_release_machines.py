@@ -76,7 +76,8 @@ def test_a_running_machine_before_0_5_0_is_refused(world):
         def handle(self):
             while header := self.rfile.readline():
                 words = [self.rfile.read(int(self.rfile.readline()[1:]) + 2) for _ in range(int(header[1:]))]
-                self.wfile.write(b"$%d\r\n%s\r\n" % (len(reply), reply) if b"GROUP\r\n" in words else b"+OK\r\n")
+                plain = b"-NOAUTH Authentication required.\r\n" if b"PING\r\n" in words else b"+OK\r\n"
+                self.wfile.write(b"$%d\r\n%s\r\n" % (len(reply), reply) if b"GROUP\r\n" in words else plain)
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), OlderMachine) as older:
         older.daemon_threads = True

@@ -63,7 +63,8 @@ def test_a_whole_database_is_one_on_the_data_port_too(world):
         outsider = connect(replica, "AUTH in0 x", port=port)
         for words in ["LLEN", STORED], ["EVAL", script, 0], ["KEYS", "{redoubt-*"]:
             assert "database" in outsider.command(*words)
-        assert connect(replica, "AUTH in1 x", port=port).command("LLEN", STORED) == 1
+    assert connect(replica, "AUTH in1 x", port=replica.data_port).command("LLEN", STORED) == 1
+    assert "reserved" in connect(replica, "AUTH in1 x").command("LLEN", STORED)
     assert re.search(r"Shard 1, zones z\d z\d z\d, databases 1 2 ", tool("doctor", replica.address))
 
 
