@@ -154,6 +154,8 @@ def test_a_merge_adds_each_job_once_although_the_source_changes_and_names_what_i
 def test_a_refusal_writes_nothing(world):
     source, target = world.server("redis", HOSTED), world.server(PRODUCT, "maxmemory 5mb")
     source.cmd("SETRANGE", "k", 10 << 20, "x")
+    assert "has no room" in copy(source, world.server("redis", "maxmemory 5mb"), status=1)
+    source.cmd("SET", "k", "x" * (10 << 20))
     assert "has no room" in copy(source, target, status=1)
     assert "both the source and the target" in copy(source, source, "--replace", status=1)
     output = copy(f"redis://reader:not-this@{address(source)}", target, status=1)

@@ -57,11 +57,12 @@ impl Target {
         Ok(Target { naming: Naming { is_cluster, can_select, zero, spread }, limits, is_redoubt })
     }
 
-    /// The memory that an entry takes there. Here, every list is compressed.
+    /// The memory that an entry takes there. Here, every list is compressed, and a string's pages of zeros take none.
     pub fn bytes(&self, entry: &Entry) -> usize {
         match (entry.value(), self.limits.list_compress_depth) {
             (ValueRef::List(list), 0) => entry.mem_usage().max(plain_bytes(list)),
             (ValueRef::List(list), _) if !self.is_redoubt => entry.mem_usage().max(lzf_bytes(list)),
+            (ValueRef::Str(text), _) if !self.is_redoubt => entry.mem_usage().max(text.len()),
             _ => entry.mem_usage(),
         }
     }
