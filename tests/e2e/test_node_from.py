@@ -308,7 +308,7 @@ def test_a_group_is_founded_from_a_file_on_one_machine(world, kind, name):
 @FULL
 def test_a_bad_file_founds_nothing_and_one_in_the_directory_is_kept(world):
     old = source(world)
-    old.cmd("SET", "k", "x" * (40 << 20))
+    old.cmd("SET", "k", "x" * ((40 << 20) + 1))
     old.cmd("SAVE")
     dump, machine = (old.dir / "dump.rdb").read_bytes(), single(world, "dump.rdb", "--maxmemory", "30mb")
     assert "no such file" in machine.start().fails()
