@@ -36,7 +36,8 @@ class Client(threading.Thread):
         """Compares the group's data with what this client was told."""
 
     def may_notice(self, error):
-        is_locked_out = (self.user, self.password) in self.clients.retired_logins and "WRONGPASS" in str(error)
+        is_closed = isinstance(error, ConnectionError) or "WRONGPASS" in str(error)
+        is_locked_out = is_closed and (self.user, self.password) in self.clients.retired_logins
         return self.machine in self.clients.disturbed or is_locked_out
 
     def call(self, *words):
