@@ -17,6 +17,10 @@ impl Members for OneMember {
         None
     }
 
+    fn hashes(&self, _: &[u8]) -> Vec<String> {
+        Vec::new()
+    }
+
     fn admits(&self, login: &[u8]) -> bool {
         login == self.own_login()
     }

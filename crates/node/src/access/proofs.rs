@@ -48,7 +48,7 @@ impl Access {
 
 impl Node {
     /// The reply to a challenge that has arrived at the address `local`.
-    pub fn prove(
+    pub(crate) fn prove(
         &self,
         arguments: [&[u8]; 3],
         local: Option<SocketAddr>,
@@ -57,11 +57,6 @@ impl Node {
         if !access.is_machine() {
             return Ok("PROOF NONE".into());
         }
-        let ProofScope { lookup_hash, foreign } = lock(&access.proofs.scope).clone();
-        let local = local.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
-        if foreign.contains(&request.dialled) && local != Some(request.dialled) {
-            return Err(CommandError::new("WRONGNODE That is the address of another machine"));
-        }
         let members = lock(&access.members).get(request.user).cloned();
         let cells = members.unwrap_or_else(|| access.find(request.user).into_iter().collect());
         let rules = Vec::from_iter(cells.iter().map(|it| it.rules()).filter(|it| it.is_enabled()));
@@ -69,10 +64,26 @@ impl Node {
             return Ok(proof::OPEN.into());
         }
         let mut hashes = Vec::from_iter(rules.iter().flat_map(|it| it.passwords()).cloned());
+        let lookup_hash = lock(&access.proofs.scope).lookup_hash.clone();
         hashes.extend(lookup_hash.filter(|it| request.user == b"default" && !hashes.contains(it)));
-        let (is_required, seed) =
-            (access.proofs.is_required.load(Relaxed), self.host.random_hex(64));
-        request.answer(&hashes, is_required, seed.as_bytes()).ok_or(INVALID)
+        self.answer_challenge(&request, &hashes, local)
+    }
+
+    /// The same for a caller that has the user's hashes itself.
+    pub fn answer_challenge(
+        &self,
+        request: &Request<'_>,
+        hashes: &[String],
+        local: Option<SocketAddr>,
+    ) -> Result<String, CommandError> {
+        let proofs = &self.access.proofs;
+        let local = local.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
+        if lock(&proofs.scope).foreign.contains(&request.dialled) && local != Some(request.dialled)
+        {
+            return Err(CommandError::new("WRONGNODE That is the address of another machine"));
+        }
+        let (is_required, seed) = (proofs.is_required.load(Relaxed), self.host.random_hex(64));
+        request.answer(hashes, is_required, seed.as_bytes()).ok_or(INVALID)
     }
 }
 

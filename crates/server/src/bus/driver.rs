@@ -188,11 +188,8 @@ impl Driver {
                     }
                     Received::Admitted(bytes) | Received::Messages(bytes) => bytes,
                     Received::Challenged(words) => {
-                        let words = Vec::from_iter(words.split(|byte| *byte == b' ')).try_into();
-                        match words.ok().and_then(|words| node.prove(words, None).ok()) {
-                            Some(answer) => {
-                                self.send(node, conn.0, format!("{answer}\n").as_bytes())
-                            }
+                        match logins.answer(node, &words) {
+                            Some(answer) => self.send(node, conn.0, &answer),
                             None => self.turn_away(node, conn.0),
                         }
                         return None;

@@ -24,6 +24,8 @@ pub trait Members: Send + Sync {
     fn own_login(&self) -> Vec<u8>;
     /// The challenge for a peer at this address, if the group requires proofs.
     fn challenge(&self, dialled: SocketAddr) -> Option<Challenge>;
+    /// The hashes of a member's secrets. The bus listens before the data node knows them.
+    fn hashes(&self, name: &[u8]) -> Vec<String>;
     /// Whether this is a member's.
     fn admits(&self, login: &[u8]) -> bool;
     /// Changes whenever a login may have been revoked.
@@ -91,6 +93,14 @@ impl Logins {
             Some((challenge, _)) => [PROVE, &challenge.arguments().join(&b' '), b"\n"].concat(),
             None => self.greeting(),
         }
+    }
+
+    /// The line that answers [`Received::Challenged`]. `None` if the connection must close.
+    pub fn answer(&self, node: &node::Node, words: &[u8]) -> Option<Vec<u8>> {
+        let words = Vec::from_iter(words.split(|byte| *byte == b' ')).try_into().ok()?;
+        let request = proof::Request::parse(words)?;
+        let answer = node.answer_challenge(&request, &self.members.hashes(request.user), None);
+        Some(format!("{}\n", answer.ok()?).into())
     }
 
     /// Holds messages back while the connection awaits a proof. False if they may be sent.
@@ -177,6 +187,10 @@ mod tests {
             Some(Challenge::new(b"member", self.version().to_string().as_bytes(), dialled, b"1"))
         }
 
+        fn hashes(&self, _: &[u8]) -> Vec<String> {
+            vec![stdx::password_hash(self.version().to_string().as_bytes())]
+        }
+
         fn admits(&self, login: &[u8]) -> bool {
             login == self.own_login()
         }
@@ -189,7 +203,7 @@ mod tests {
     #[test]
     fn the_login_and_messages_wait_for_a_proof() {
         for (known, expected) in
-            [("7", Received::Proven(b"LOGIN member 7\nRCmb".into())), ("8", Received::Refused)]
+            [(7, Received::Proven(b"LOGIN member 7\nRCmb".into())), (8, Received::Refused)]
         {
             let [mut dialler, mut acceptor] =
                 [7; 2].map(|it| Logins::new(Arc::new(AtomicU64::new(it))));
@@ -199,7 +213,7 @@ mod tests {
             let opening = dialler.opening(1);
             let Received::Challenged(words) = acceptor.receive(1, &opening) else { panic!() };
             let words = Vec::from_iter(words.split(|it| *it == b' ')).try_into().unwrap();
-            let hashes = [stdx::password_hash(known.as_bytes())];
+            let hashes = AtomicU64::new(known).hashes(b"member");
             let answer = proof::Request::parse(words).unwrap().answer(&hashes, true, b"2").unwrap();
             assert_eq!(dialler.receive(1, format!("{answer}\n").as_bytes()), expected);
             assert_eq!(acceptor.receive(1, b"LOGIN member 7\nRC"), Received::Admitted(b"RC"));

@@ -56,6 +56,10 @@ impl Members for BusLogins {
         known.needs_proofs.then(|| Challenge::new(name, secret, dialled, seed.as_bytes()))
     }
 
+    fn hashes(&self, name: &[u8]) -> Vec<String> {
+        lock(&self.0).hashes.get(&*String::from_utf8_lossy(name)).cloned().unwrap_or_default()
+    }
+
     fn admits(&self, login: &[u8]) -> bool {
         let words = str::from_utf8(login).ok().and_then(|login| login.split_once(' '));
         words.is_some_and(|(name, secret)| {
