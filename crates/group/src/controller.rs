@@ -180,8 +180,11 @@ impl Controller {
         if self.is_saved() && !local.is_stopping {
             self.formation.renew(new_secret);
         }
-        if local.has_current_users && self.accepts_own_password(&self.users.own.users) {
-            self.options.password.iter().for_each(|it| self.formation.note_valid_password(&it.1));
+        if let Some((_, hash)) = self.options.password.as_ref().filter(|_| local.has_current_users)
+            && (self.accepts_own_password(&self.users.own.users)
+                || self.formation.has_had_password(hash))
+        {
+            self.formation.note_valid_password(hash);
         }
         self.formation.step(now, health);
         if let Some(standing) = standing.filter(|_| !local.is_stopping) {

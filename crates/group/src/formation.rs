@@ -228,11 +228,14 @@ impl Formation {
         self.saved.valid_password = Some(hash.into());
     }
 
-    /// Whether this password has been the group's, as far as this machine knows.
+    /// Whether this password has been the group's, as far as this machine knows. A directory of 0.5.0 has no record of that, so
+    /// any change of a password may explain it.
     pub fn has_had_password(&self, hash: &String) -> bool {
         let mut rotations = self.saved.roster.iter().flat_map(|roster| roster.rotations.all());
-        self.saved.valid_password.as_ref() == Some(hash)
-            || rotations.any(|it| it.old.contains(hash))
+        match &self.saved.valid_password {
+            Some(valid) => valid == hash || rotations.any(|it| it.old.contains(hash)),
+            None => rotations.next().is_some(),
+        }
     }
 
     /// See [`Card::version`].
