@@ -5,6 +5,7 @@
 //! used by Sentinel, the tools and the tests. Command names, sockets and limits per user are not
 //! known here: the limits that depend on them come in as [`Limits`].
 
+mod args;
 mod decode;
 mod encode;
 pub mod info;
@@ -13,7 +14,8 @@ mod quota;
 mod reply;
 mod value;
 
-pub use decode::{Args, ArgsIter, Batch, Decoded, Decoder, Limits, OwnedArgs, ProtocolError};
+pub use args::{Args, ArgsIter, OwnedArgs};
+pub use decode::{Batch, Decoded, Decoder, Limits, ProtocolError};
 pub use encode::{encode_command, push_array_len, push_bulk};
 pub use inline::{UnbalancedQuotes, quote, split_args};
 pub use quota::{FreeMemory, NoMemory, Quota};
