@@ -56,6 +56,13 @@ pub(super) struct Handshake {
     expected: VecDeque<Expected>,
 }
 
+/// The REPLCONF that names what this replica can read on any connection, and `more`.
+fn capabilities(more: impl IntoIterator<Item = &'static str>) -> Vec<&'static [u8]> {
+    let all = ["eof", "psync2"].into_iter().chain(more);
+    let all = all.chain([crate::TYPES_CAPA, crate::PREFIX_FLUSH_CAPA]);
+    ["REPLCONF"].into_iter().chain(all.flat_map(|capa| ["capa", capa])).map(str::as_bytes).collect()
+}
+
 /// What stands behind the OK.
 fn views_of_master(line: &[u8]) -> ViewAddrs {
     let text = line.strip_prefix(b"+OK ").unwrap_or_default();
@@ -317,34 +324,16 @@ impl ReplicaLink {
             self.send_command(&[b"REPLCONF", b"ip-address", ip.as_bytes()]);
             expected.push_back(Expected::IpAddress);
         }
-        let (rdb, beside) = (RDB_CAPA.as_bytes(), BESIDE.as_bytes());
-        let mut words: Vec<&[u8]> = vec![
-            b"REPLCONF",
-            b"capa",
-            b"eof",
-            b"capa",
-            b"psync2",
-            b"capa",
-            rdb,
-            b"capa",
-            beside,
-            b"capa",
-            crate::TYPES_CAPA.as_bytes(),
-            b"capa",
-            crate::PREFIX_FLUSH_CAPA.as_bytes(),
-            // Last: Redis refuses this option, after it has taken the ones before.
-            b"version",
-            VALKEY_VERSION,
+        let more = [
+            Some(RDB_CAPA),
+            Some(BESIDE),
+            self.extra_capa,
+            self.binding.is_some().then_some(super::MEMBER_CAPA),
+            self.expected.is_some().then_some(super::IDENTITY_CAPA),
         ];
-        if self.expected.is_some() {
-            words.splice(9..9, [b"capa".as_slice(), super::IDENTITY_CAPA.as_bytes()]);
-        }
-        if self.binding.is_some() {
-            words.splice(9..9, [b"capa".as_slice(), super::MEMBER_CAPA.as_bytes()]);
-        }
-        if let Some(capa) = self.extra_capa {
-            words.splice(9..9, [b"capa".as_slice(), capa.as_bytes()]);
-        }
+        let mut words = capabilities(more.into_iter().flatten());
+        // Last: Redis refuses this option, after it has taken the ones before.
+        words.extend([b"version", VALKEY_VERSION]);
         self.send_command(&words);
         expected.push_back(Expected::Capa);
         if let Some(views) = &self.options.views {
@@ -494,21 +483,7 @@ impl ReplicaLink {
         if let Some(views) = &self.options.views {
             say(&[b"REPLCONF", b"announced-views", views.to_string().as_bytes()]);
         }
-        let (types, beside) = (crate::TYPES_CAPA.as_bytes(), BESIDE.as_bytes());
-        let flush = crate::PREFIX_FLUSH_CAPA.as_bytes();
-        say(&[
-            b"REPLCONF",
-            b"capa",
-            b"eof",
-            b"capa",
-            b"psync2",
-            b"capa",
-            types,
-            b"capa",
-            flush,
-            beside,
-            number,
-        ]);
+        say(&[&capabilities([])[..], &[BESIDE.as_bytes(), number]].concat());
         let (id, next) = (replid.to_string(), (offset + 1).to_string());
         let mut ask = Vec::new();
         resp::encode_command(&mut ask, &[b"PSYNC", id.as_bytes(), next.as_bytes()]);
