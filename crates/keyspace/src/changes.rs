@@ -116,6 +116,8 @@ pub struct Changes {
     pub events: Vec<KeyEvent>,
     /// Keys that got elements while clients wait for them: (database, key).
     pub ready: Vec<(usize, Box<[u8]>)>,
+    /// Expired keys that a walk has left out, and that still exist: (database, key).
+    pub skipped: Vec<(usize, Box<[u8]>)>,
     /// Names of the keys that changed, if [`crate::Keyspace::note_changes`] was asked for them.
     pub modified: Vec<Box<[u8]>>,
     /// A database was emptied, or all were.
@@ -134,6 +136,7 @@ impl Changes {
         self.implied.is_empty()
             && self.events.is_empty()
             && self.ready.is_empty()
+            && self.skipped.is_empty()
             && self.modified.is_empty()
             && !self.flushed
             && self.trash.is_empty()

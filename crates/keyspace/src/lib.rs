@@ -30,6 +30,7 @@ mod snapshot;
 mod streams;
 mod stripe;
 mod undo;
+mod walk;
 
 pub use access::{MemoryPolicy, lru_clock};
 pub use changes::{Change, Changes, EventClass, KeyEvent};
@@ -51,3 +52,4 @@ pub use stripe::{
 };
 pub use structures::ExpireIndex;
 pub use structures::hash::BytesHasher;
+pub use walk::WalkFilter;

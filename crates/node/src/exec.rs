@@ -275,6 +275,9 @@ impl Node {
             self.host.give_way();
             next = self.execute(worker, session, command, prepared.place, args, reply);
         }
+        if !worker.skipped.is_empty() {
+            self.expire_skipped(std::mem::take(&mut worker.skipped), worker.now.unix());
+        }
         if worker.needs.copies.is_some() {
             self.await_own_keys(worker, command, prepared.place, args);
         }

@@ -97,6 +97,24 @@ impl Node {
         }
     }
 
+    /// Removes the keys that a walk has left out as expired at `now`, for the reason in [`Node::expires_while_paused`]. The walk's
+    /// reply waits for the end of the log, and so for these removals. Call it without locks.
+    #[cold]
+    pub(crate) fn expire_skipped(&self, keys: Vec<(usize, Box<[u8]>)>, now: UnixMs) {
+        for (db, key) in keys {
+            let stripe = self.keyspace.stripe_of(&key);
+            // Under the lock the role and a pause stay as they are.
+            let may_remove = |_: &Held<'_>| !self.is_replica() && self.expires_while_paused();
+            let Some(mut held) = self.hold_unless_busy(stripe).filter(may_remove) else { return };
+            let Some(entry) = held.stripe(stripe).expire_key(db, &key, now.0) else { continue };
+            let removed = [(db, entry)];
+            self.log_expired(&removed);
+            drop(held);
+            self.end_waits_of_removed(&removed);
+            self.free(removed.map(|(_, entry)| entry).into(), Vec::new());
+        }
+    }
+
     fn may_expire(&self, now: UnixMs) -> bool {
         self.debug.active_expire.load(Relaxed)
             && !self.is_cron_paused()

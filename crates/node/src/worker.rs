@@ -89,6 +89,8 @@ pub struct Worker {
     pub(crate) routes: Option<Arc<cluster::Routes>>,
     /// Keys that got elements while clients wait for them.
     pub(crate) ready: VecDeque<(usize, Box<[u8]>)>,
+    /// Expired keys that the walks of the present request have left out.
+    pub(crate) skipped: Vec<(usize, Box<[u8]>)>,
     /// Connections that the present transaction has killed.
     pub(crate) killed: Vec<Arc<ClientInfo>>,
     /// Changed keys for those who track by prefixes.
@@ -152,6 +154,7 @@ impl Worker {
             era: 0,
             routes: None,
             ready: VecDeque::new(),
+            skipped: Vec::new(),
             killed: Vec::new(),
             changed: crate::tracking::Broadcast::new(),
             has_room: true,

@@ -113,6 +113,9 @@ impl Node {
         if !changes.ready.is_empty() {
             worker.ready.extend(changes.ready.drain(..));
         }
+        if !changes.skipped.is_empty() && self.in_sync().is_on() {
+            worker.skipped.append(&mut changes.skipped);
+        }
         if !changes.trash.is_empty() || !changes.tables.is_empty() {
             // At once: what waited for the end of a pipeline or script would count against `maxmemory`.
             self.free(changes.trash, changes.tables);

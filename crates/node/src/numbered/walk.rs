@@ -9,7 +9,7 @@ use cluster::{Redirect, Routes};
 use commands::args::{ScanKind, ScanOptions, cursor};
 use commands::numbered::{Sweep, is_about_database, unwrap_cursor, wrap_cursor};
 use commands::{CommandError, CommandResult, Ctx, Effect, Flags};
-use keyspace::{Database, DbStripe, ExpireRule, KeyOptions, SLOTS};
+use keyspace::{Database, DbStripe, SLOTS, WalkFilter};
 use resp::{Args, OwnedArgs, Reply, ReplyMark};
 use structures::Entry;
 
@@ -73,9 +73,9 @@ pub(crate) fn run(
     args: &Args<'_>,
 ) -> CommandResult {
     let mark = structures::hash::hash_bytes(node.run_id.as_bytes()) % (1 << MARK_BITS);
-    let options = ctx.keys.options;
+    let filter = ctx.keys.begin_walk();
     let skips_unassigned = !node.settings().config.cluster_require_full_coverage;
-    let mut walk = Walk { ctx, view: View { database, options }, mark, skips_unassigned };
+    let mut walk = Walk { ctx, database, filter, mark, skips_unassigned };
     match (command.spec.name, database.slot()) {
         ("keys", Some(slot)) => walk.keys(slot, args.at(1)),
         ("dbsize", Some(slot)) => walk.size(slot),
@@ -92,25 +92,13 @@ pub(crate) fn run(
             walk.scan_spread(routes, start, args)?;
         }
     }
+    let filter = walk.filter;
+    ctx.keys.end_walk(filter);
     // Without a stripe from the start, keys may have left since the admission.
     if ctx.keys.held().mask().0 == 0 && node.role().era() != era {
         return Err(CommandError::owned(Redirect::TryAgain.to_string()));
     }
     Ok(Effect::None)
-}
-
-#[derive(Clone, Copy)]
-struct View {
-    database: Database,
-    options: KeyOptions,
-}
-
-impl View {
-    /// Expired keys are left to the expiry cycle.
-    fn shows(self, entry: &Entry) -> bool {
-        let KeyOptions { expire, now, .. } = self.options;
-        expire == ExpireRule::Ignore || entry.stamp().is_none_or(|at| at > now.0)
-    }
 }
 
 /// The reply to one SCAN.
@@ -138,31 +126,31 @@ impl<'a> Page<'a> {
 
 struct Walk<'c, 'a, 'k> {
     ctx: &'c mut Ctx<'a, 'k>,
-    view: View,
+    database: Database,
+    filter: WalkFilter,
     mark: u64,
     /// Otherwise a slot without an owner is between two, and is waited for.
     skips_unassigned: bool,
 }
 
 impl Walk<'_, '_, '_> {
-    fn in_slot<R>(&mut self, slot: u16, look: impl FnOnce(&DbStripe) -> R) -> R {
+    fn in_slot<R>(
+        &mut self,
+        slot: u16,
+        look: impl FnOnce(&DbStripe, &mut WalkFilter, &mut Reply) -> R,
+    ) -> R {
         let stripe = self.ctx.keys.space().stripe_of_slot(slot);
         let db = self.ctx.keys.db;
-        self.ctx.keys.with_stripe(stripe, |data| look(data.db(db)))
-    }
-
-    /// The same with the reply.
-    fn with_reply(&mut self, slot: u16, look: impl FnOnce(&DbStripe, &mut Reply)) {
-        let stripe = self.ctx.keys.space().stripe_of_slot(slot);
-        let db = self.ctx.keys.db;
-        self.ctx.keys.with_stripe(stripe, |data| look(data.db(db), self.ctx.reply));
+        self.ctx
+            .keys
+            .with_stripe(stripe, |data| look(data.db(db), &mut self.filter, self.ctx.reply))
     }
 
     fn keys(&mut self, slot: u16, pattern: &[u8]) {
-        let (view, start, mut count) = (self.view, self.ctx.reply.mark(), 0);
-        self.with_reply(slot, |db, reply| {
-            db.walk_in(view.database, slot, &mut |entry| {
-                if view.shows(entry) && stdx::glob_match(pattern, entry.key(), false) {
+        let (database, start, mut count) = (self.database, self.ctx.reply.mark(), 0);
+        self.in_slot(slot, |db, filter, reply| {
+            db.walk_in(database, slot, &mut |entry| {
+                if stdx::glob_match(pattern, entry.key(), false) && filter.shows(entry) {
                     reply.bulk(entry.key());
                     count += 1;
                 }
@@ -178,8 +166,8 @@ impl Walk<'_, '_, '_> {
     }
 
     fn len(&mut self, slot: u16) -> usize {
-        let database = self.view.database;
-        self.in_slot(slot, |db| db.len_in(database, slot))
+        let database = self.database;
+        self.in_slot(slot, |db, _, _| db.len_in(database, slot))
     }
 
     fn spread_size(&mut self) {
@@ -191,16 +179,17 @@ impl Walk<'_, '_, '_> {
     }
 
     fn random(&mut self, slot: u16) {
-        let (view, start, mut names) = (self.view, self.ctx.rng.below(1 << 32) as u32, Vec::new());
-        self.in_slot(slot, |db| {
+        let (database, start, mut names) =
+            (self.database, self.ctx.rng.below(1 << 32) as u32, Vec::new());
+        self.in_slot(slot, |db, filter, _| {
             let mut add = |entry: &Entry| {
-                names.extend(view.shows(entry).then(|| Box::<[u8]>::from(entry.key())));
+                names.extend(filter.shows(entry).then(|| Box::<[u8]>::from(entry.key())));
                 names.is_empty()
             };
             let mut has_none = true;
-            db.scan_in(view.database, slot, start, &mut |entry| has_none = add(entry));
+            db.scan_in(database, slot, start, &mut |entry| has_none = add(entry));
             if has_none {
-                db.walk_in(view.database, slot, &mut add);
+                db.walk_in(database, slot, &mut add);
             }
         });
         match names.len() {
@@ -211,18 +200,18 @@ impl Walk<'_, '_, '_> {
 
     /// Fills the page from a place in the slot. Returns the next place, or 0 at the slot's end.
     fn scan_slot(&mut self, slot: u16, place: u64, page: &mut Page<'_>) -> u64 {
-        let (view, mark) = (self.view, self.mark);
+        let (database, mark) = (self.database, self.mark);
         let mut at = if place % (1 << MARK_BITS) == mark { (place >> MARK_BITS) as u32 } else { 0 };
-        self.with_reply(slot, |db, reply| {
+        self.in_slot(slot, |db, filter, reply| {
             loop {
-                at = db.scan_in(view.database, slot, at, &mut |entry| {
+                at = db.scan_in(database, slot, at, &mut |entry| {
                     page.seen += 1;
                     let is_of =
                         |name: &[u8]| name.eq_ignore_ascii_case(entry.type_name().as_bytes());
                     let ScanOptions { of_type, .. } = page.options;
-                    if view.shows(entry)
-                        && page.options.matches(entry.key())
+                    if page.options.matches(entry.key())
                         && of_type.is_none_or(is_of)
+                        && filter.shows(entry)
                     {
                         reply.bulk(entry.key());
                         page.found += 1;

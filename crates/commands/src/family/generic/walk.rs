@@ -9,21 +9,17 @@ use crate::family::common::*;
 use crate::{
     AclCategories, Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Flags, Group,
 };
-use keyspace::{DbStripe, ExpireRule};
+use keyspace::DbStripe;
 use resp::Args;
 use stdx::glob_match;
 use structures::Entry;
 
 const ONE_MOMENT: Flags = Flags::WALKS.union(Flags::ALL_STRIPES);
 
-/// Whether a walk sees this entry: those whose time has come are left to the expiry cycle.
+/// Whether an entry belongs to one of the router's databases that this walk may see.
 fn visible(ctx: &Ctx<'_, '_>, pattern: &[u8]) -> impl Fn(&Entry) -> bool + use<> {
     let shown = ctx.env.shown_pinned.clone().filter(|_| !crate::numbered::spells_prefix(pattern));
-    let options = ctx.keys.options;
-    move |entry| {
-        (options.expire == ExpireRule::Ignore || entry.stamp().is_none_or(|at| at > options.now.0))
-            && shown.as_ref().is_none_or(|shown| crate::numbered::is_shown(entry.key(), shown))
-    }
+    move |entry| shown.as_ref().is_none_or(|shown| crate::numbered::is_shown(entry.key(), shown))
 }
 
 fn size(db: &DbStripe, shown: Option<&[u16]>) -> usize {
@@ -45,14 +41,16 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let pattern = args.at(1);
     let (db, visible, reply) = (ctx.keys.db, visible(ctx, pattern), &mut *ctx.reply);
     let mark = reply.mark();
-    let mut count = 0;
+    let (mut count, mut filter) = (0, ctx.keys.begin_walk());
     for entry in ctx.keys.held().each().flat_map(|stripe| stripe.db(db).table().iter()) {
-        if (pattern == b"*" || glob_match(pattern, entry.key(), false)) && visible(entry) {
+        let matches = pattern == b"*" || glob_match(pattern, entry.key(), false);
+        if matches && visible(entry) && filter.shows(entry) {
             reply.bulk(entry.key());
             count += 1;
         }
     }
     reply.array_at(mark, count);
+    ctx.keys.end_walk(filter);
     Ok(Effect::None)
 }
 
@@ -79,7 +77,7 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let stripes = ctx.keys.space().stripes() as u64;
     let (mut stripe, mut place) = (start % stripes, start / stripes);
     let (mark, items) = (ctx.reply.mark(), &mut *ctx.reply);
-    let (mut seen, mut found) = (0, 0);
+    let (mut seen, mut found, mut filter) = (0, 0, ctx.keys.begin_walk());
     // Empty places count too, so that a sparse table can't make one call long.
     let mut steps_left = options.count.saturating_mul(10);
     while steps_left > 0 && seen < options.count && stripe < stripes {
@@ -89,7 +87,8 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
                 steps_left -= 1;
                 place = table.scan(place, &mut |entry| {
                     seen += 1;
-                    if options.matches(entry.key()) && of_type(entry, &options) && visible(entry) {
+                    let matches = options.matches(entry.key()) && of_type(entry, &options);
+                    if matches && visible(entry) && filter.shows(entry) {
                         items.bulk(entry.key());
                         found += 1;
                     }
@@ -103,6 +102,7 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             stripe += 1;
         }
     }
+    ctx.keys.end_walk(filter);
     let next = if stripe == stripes { 0 } else { place.wrapping_mul(stripes) + stripe };
     scan_reply(ctx.reply, mark, cursors.cursor(next), found);
     Ok(Effect::None)
@@ -126,7 +126,7 @@ const RANDOM_TRIES: u32 = 100;
 
 fn randomkey(ctx: &mut Ctx<'_, '_>, _: &Args<'_>) -> CommandResult {
     let (db, visible, rng) = (ctx.keys.db, visible(ctx, b""), &mut *ctx.rng);
-    let shown = ctx.env.shown_pinned.as_deref();
+    let (shown, mut filter) = (ctx.env.shown_pinned.as_deref(), ctx.keys.begin_walk());
     let parts = ctx.keys.held().each().map(|stripe| stripe.db(db));
     let parts = Vec::from_iter(parts.map(|it| (it.table(), size(it, shown))).filter(|it| it.1 > 0));
     let total: usize = parts.iter().map(|(_, size)| size).sum();
@@ -141,10 +141,11 @@ fn randomkey(ctx: &mut Ctx<'_, '_>, _: &Args<'_>) -> CommandResult {
     };
     let drawn = (0..if total > 0 { RANDOM_TRIES } else { 0 }).filter_map(|_| draw());
     let all = parts.iter().flat_map(|(table, _)| table.iter());
-    match drawn.chain(all).find(|entry| visible(entry)) {
+    match drawn.chain(all).find(|entry| visible(entry) && filter.shows(entry)) {
         Some(entry) => ctx.reply.bulk(entry.key()),
         None => ctx.reply.null(),
     }
+    ctx.keys.end_walk(filter);
     Ok(Effect::None)
 }
 

@@ -104,3 +104,25 @@ fn the_audit_fails_if_a_deletion_does_not_stamp_its_key() {
         );
     }
 }
+
+#[test]
+fn a_key_that_a_walk_has_left_out_stays_expired_under_a_slower_clock() {
+    let none = Value::Array(Vec::new());
+    for (walk, empty) in [
+        ("KEYS *", none.clone()),
+        ("SCAN 0 COUNT 1000", Value::Array(vec![Value::Bulk(b"0".into()), none.clone()])),
+        ("RANDOMKEY", Value::Null),
+        ("EVAL_RO return(redis.call('keys','*')) 0", none),
+    ] {
+        let mut world = pair();
+        world.step_clock(1, -60_000);
+        world.must(0, &["SET", "session", "1", "PX", "100"]);
+        // This stops the expiry cycle, so only the walk can remove the key.
+        world.must(0, &["CLIENT", "PAUSE", "30000", "WRITE"]);
+        world.run_ms(200);
+        assert_eq!(world.must(0, &words(walk)), empty);
+        world.partition(&[0], &[1]);
+        fail_over(&mut world, 0);
+        assert_eq!(world.must(1, &["GET", "session"]), Value::Null, "{walk}");
+    }
+}
