@@ -87,6 +87,28 @@ def test_open_sentinels_do_not_widen_a_users_rights(world):
     assert admin.get("state").status == 401
 
 
+@pytest.mark.root
+def test_a_switchover_passes_a_protected_sentinel_with_the_datas_password(world):
+    hosts = [world.network.host() for _ in range(3)]
+    lines = ["protected-mode no", "user operator on >other-secret +@all"]
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=30_000, password="secret", data_lines=lines,
+                        hosts=hosts[:2] + hosts)
+    old = group.data[0]
+    for sentinel in group.sentinels:
+        sentinel.stop()
+        sentinel.config_path.write_text(sentinel.config_path.read_text().replace("protected-mode no\n", ""))
+        assert sentinel.start().raw().command("SENTINEL", "RESET", "none").startswith("DENIED")
+    console = Console(world, address(group.sentinels[0]))
+    operator, admin = console.login(user="operator", password="other-secret"), console.login(password="secret")
+    for session in operator, admin:
+        session.wait("state", all_up(5))
+    refusal = operator.post("switchover", group="mymaster", master=address(old))
+    assert refusal.status == 403 and "auth-pass" in refusal.text
+    group.wait_settled()
+    assert admin.post("switchover", group="mymaster", master=address(old)).status == 200
+    group.wait_new_master(old)
+
+
 def test_an_overheard_address_gets_no_password(world):
     node = world.server(PRODUCT, "user admin on >secret ~* &* +@all")
     outsider, listener = world.server(PRODUCT, "requirepass other", password="other"), node.raw()
