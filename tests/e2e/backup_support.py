@@ -91,6 +91,9 @@ class Archive:
         when = ["--until", f"@{until / 1000:.3f}"] if until else []
         return self.run("restore", "--to", address(target), "--yes", *when, *args, **options)
 
+    def hand_over(self, owner, *args, **options):
+        return self.run("hand-over", "--to", address(owner), "--yes", *args, **options)
+
     def files(self, directory):
         return sorted((self.location / directory).iterdir())
 

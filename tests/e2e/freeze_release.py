@@ -497,6 +497,8 @@ def archive_with_series(scene):
     for name in "first", "second", "third":
         node = cluster_of_one(scene, name)
         node.cmd("SET", f"{name} snapshot", 1)
+        if series:
+            archive.hand_over(node)
         follower = archive.follow(node, "--keep", "5000w")
         node.cmd("SET", f"{name} log", 1)
         series.append({"contents": contents(node), "at": moment()})

@@ -14,7 +14,7 @@ class Request(http.server.BaseHTTPRequestHandler):
 
     def answer(self):
         url, store = urllib.parse.urlsplit(self.path), self.server
-        self.key, self.query = url.path.removeprefix("/bucket/"), dict(urllib.parse.parse_qsl(url.query))
+        self.key, self.query = url.path.removeprefix(f"/{store.bucket}/"), dict(urllib.parse.parse_qsl(url.query))
         self.body = self.rfile.read(int(self.headers["Content-Length"] or 0))
         store.requests.append((self.command, self.path, self.headers["Authorization"] or ""))
         status, headers, body = store.hook(self) or store.serve(self)

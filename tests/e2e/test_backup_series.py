@@ -1,4 +1,4 @@
-"""One archive through the loss of its writer, of a whole group, and an upgrade."""
+"""One archive through the loss of its writer or of a whole group, and beside a second group."""
 
 import os
 import shlex
@@ -7,10 +7,10 @@ import subprocess
 
 import pytest
 
-from backup_support import RECOVERY, Archive, Follower
+from backup_support import RECOVERY, Archive, Follower, address
 from harness import PRODUCT, redoubt_binary, wait_until
 from manual import blocks
-from node_support import PASSWORD, found, wait_whole
+from node_support import PASSWORD, found, plan, wait_whole
 from sync_support import redoubt
 from test_backup_follow import is_whole
 from test_router_databases import one_shard
@@ -18,14 +18,21 @@ from test_router_databases import one_shard
 pytestmark = pytest.mark.redoubt_only
 
 
-def test_a_new_source_waits_its_turn_and_keeps_the_old_series(world):
+def test_a_new_source_gets_the_archive_only_by_command_and_keeps_the_old_series(world):
     old, new, archive, target = one_shard(world), one_shard(world), Archive(world), world.server(PRODUCT)
     old.cmd("SET", "old", 1)
     first = archive.follow(old)
-    second = Follower(archive, new, "--keep", "1s")
-    assert second.wait_exit() == 1 and "whose follower is running" in second.log()
+    assert "still backs itself up" in archive.hand_over(new, status=1)
+    assert "already belongs" in archive.hand_over(old)
     first.stop()
+    before = archive.files("index")
+    second = Follower(archive, new, "--keep", "1s")
+    assert second.wait_exit() == 1 and "redoubt backup hand-over" in second.log()
+    assert "nothing was written" in archive.run("hand-over", "--to", address(new), status=1)
+    assert archive.files("index") == before
     last, (kept,) = archive.list()["newest"], archive.files("snapshots")
+    assert "as series 2" in archive.hand_over(new)
+    assert Follower(archive, old).wait_exit() == 1
     second = archive.follow(new, "--keep", "1s")
     own = archive.location / archive.list()["snapshots"][0]["name"]
     wait_until(lambda: not own.exists(), "retention has run", RECOVERY)
@@ -61,7 +68,6 @@ def test_the_recipe_for_a_total_loss(world):
     first.wait_log("start-empty", timeout=RECOVERY)
     first.group("start-empty", REDOUBT_PASSWORD=PASSWORD)
     wait_whole(machines)
-    archive.wait_current()
 
     names = {
         "s3://backups/orders": str(archive.location), "10.0.0.1:26379": first.address, "=secret": f"={PASSWORD}",
@@ -69,10 +75,41 @@ def test_the_recipe_for_a_total_loss(world):
     }
     for block in blocks("docs/guide/backups.md", "Recover from a total loss", **names):
         subprocess.run(["sh", "-ec", block.body], input=b"y\n", env=archive.environment, check=True, timeout=RECOVERY)
-        archive.wait_current()
+        if "hand-over" in block.body:
+            archive.wait_current()
     assert machines[1].at(machines[1].port, "LLEN", "jobs", login=["shop", "its-secret"]) == 100
     assert first.cmd("ACL", "LIST") == users and first.at(first.port, "CONFIG", "GET", "timeout")[1] == "777"
     assert "Wrote 1 key to" in archive.run("restore", "--output", world.dir / "new.rdb")
+
+
+@pytest.mark.full
+def test_a_second_group_with_the_same_options_leaves_the_archive_to_its_owner(world):
+    archive = Archive(world)
+    archive.environment["REDISCLI_AUTH"] = PASSWORD
+    options = "--backup-to", archive.location, "--backup-interval", "1s", "--expect", 1
+    [owner] = found(world, *options, count=1)
+    owner.cmd("SET", "production", 1)
+    archive.wait_current()
+    owner.stop()
+    before = archive.files("index")
+    [second] = plan(world, *options, count=1)
+    second.start().wait_log("start-empty", timeout=RECOVERY)
+    assert "redoubt backup hand-over" in second.group("start-empty", REDOUBT_PASSWORD=PASSWORD)
+    second.wait_log("is the archive of another group", timeout=RECOVERY)
+    wait_until(lambda: "backup" in [it["code"] for it in second.status()["findings"]], "a warning", RECOVERY, 0.5)
+    assert archive.files("index") == before
+
+    owner.start()
+    archive.wait_current()
+    assert "another group" not in owner.log() and is_whole(archive) and archive.list()["number"] == 1
+    owner.kill9()
+    archive.hand_over(second)
+    archive.wait_current()
+    owner.start().wait_log("is the archive of another group", timeout=RECOVERY)
+    second.stop()
+    assert "as series 1" in archive.hand_over(owner)
+    archive.wait_current()
+    assert "Wrote 1 key to" in archive.run("restore", "--series", 1, "--output", world.dir / "own.rdb")
 
 
 def test_users_are_those_of_the_moment(world):

@@ -10,6 +10,7 @@ import pytest
 from backup_support import RECOVERY, S3, ask_all
 from harness import Raw, wait_until
 from manual import Shell, blocks
+from mock_s3 import MockS3
 from network import Proxy
 from test_recipes import WHOLE, wait_output
 
@@ -21,12 +22,17 @@ DISTANCE = 0.04
 
 
 class Site:
-    def __init__(self, world, name, variables):
+    def __init__(self, world, name, variables, is_rehearsal=False):
         self.shells = [Shell(world, world.dir / f"{name}-{number}") for number in range(3)]
-        addresses = {f"10.1.0.{number}": shell.ip for number, shell in enumerate(self.shells, 1)}
-        steps = blocks("docs/guide/site-loss.md", "Recover", **addresses, **{"\n   ": "\n"})
-        self.list, self.node, founding, self.restore = (step.body for step in steps)
-        self.start_empty, self.status = founding.strip().splitlines()
+        addresses = {f"10.{1 + is_rehearsal}.0.{number}": shell.ip for number, shell in enumerate(self.shells, 1)}
+        heading = "Rehearse, or make a staging copy" if is_rehearsal else "Recover"
+        steps = [step.body for step in blocks("docs/guide/site-loss.md", heading, **addresses, **{"\n   ": "\n"})]
+        if is_rehearsal:
+            self.node, self.status, self.restore = steps
+        else:
+            self.list, self.node, founding, self.restore, self.hand_over = steps
+            self.start_empty, self.status = founding.strip().splitlines()
+        self.password = "staging-secret" if is_rehearsal else "secret"
         self.shell = self.shells[0]
         for shell in self.shells:
             shell.environment |= variables
@@ -41,7 +47,7 @@ class Site:
 
     def connect(self, *login):
         connection = Raw(self.shell.ip, 6379, RECOVERY)
-        assert connection.command("AUTH", *login or ["secret"]) == b"OK"
+        assert connection.command("AUTH", *login or [self.password]) == b"OK"
         return connection
 
 
@@ -88,5 +94,27 @@ def test_a_new_site_has_all_but_the_last_seconds(world):
     print(f"\nloss {acknowledged[-1] - acknowledged[:len(jobs)][-1]:.1f} s, new group {formed_at - lost_at:.1f} s, "
           f"restore of {KEYS} keys {restored_at - formed_at:.1f} s")
 
+    new.shell.run(new.hand_over)
     own = "redoubt backup restore s3://backups/orders --series 2 --output own.rdb --replace"
     wait_until(lambda: f"Wrote {KEYS + 1} keys" in new.shell.attempt(own).stdout, "it is backed up", 3 * RECOVERY, 1)
+
+
+def test_a_rehearsal_copies_the_data_without_its_users_and_writes_nothing(world):
+    s3 = MockS3(world)
+    s3.bucket = "backups"
+    proxy = Proxy(s3.server_port, ip=f"{world.network.prefix}.1")
+    world.background(proxy)
+    variables = s3.variables | {"AWS_ENDPOINT_URL": f"http://{world.network.prefix}.1:{proxy.port}"}
+    live = Site(world, "live", variables)
+    staging = Site(world, "staging", variables | {"AWS_ACCESS_KEY_ID": "reader"}, is_rehearsal=True)
+    client, copy = live.start(), staging.start()
+    client.command("ACL", "SETUSER", "shop", "on", ">its-secret", "~*", "+@all")
+    client.command("SET", "order", 1)
+    wait_output(live.shell, "redoubt backup restore s3://backups/orders --output peek.rdb --replace", "Wrote 1 key to")
+
+    staging.shell.run(staging.restore)
+    assert (copy.command("GET", "order"), copy.command("ACL", "USERS")) == (b"1", [b"default"])
+    copy.command("SET", "scratch", 1)
+    staging.shell.run(f"{staging.restore.strip()} --replace")
+    assert copy.command("KEYS", "*") == [b"order"]
+    assert {method for method, _, login in s3.requests if "Credential=reader/" in login} == {"GET"}

@@ -18,7 +18,7 @@ use topology::args::ConnectArgs;
 use topology::{Address, Login};
 
 use crate::archive::{Archive, Key, Ranges};
-use crate::follow::{FollowOptions, Follower, Phase, writer};
+use crate::follow::{FollowOptions, Follower, Phase, hand_over, writer};
 use crate::restore::local::Files;
 use crate::restore::{Archived, End, Filter, Mode, Moment, Restore, Source, confirm};
 use crate::servers::Servers;
@@ -66,6 +66,24 @@ enum Command {
     Restore(RestoreArgs),
     /// Copy a running server or cluster into a group or cluster, with commands that any server allows
     Copy(copy::CopyArgs),
+    /// Give an archive to the group that replaces its owner
+    HandOver {
+        #[command(flatten)]
+        archive: ArchiveArgs,
+        /// Any sentinels or nodes of the new owner, separated by commas
+        #[arg(
+            long,
+            value_name = "HOST:PORT",
+            required_unless_present = "dir",
+            value_delimiter = ','
+        )]
+        to: Vec<Address>,
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        group: GroupArgs,
+    },
     /// Delete the series of an earlier group
     Delete {
         #[command(flatten)]
@@ -285,6 +303,9 @@ pub fn main(
         Command::Verify(archive) => archive.open().and_then(|archive| report::verify(&archive)),
         Command::Restore(args) => restore(args, machine_login),
         Command::Copy(args) => args.run(machine_login),
+        Command::HandOver { archive, to, yes, group } => archive
+            .open()
+            .and_then(|archive| hand_over::run(&archive, group.servers(to, machine_login)?, yes)),
         Command::Delete { archive, series, yes } => {
             archive.open().and_then(|archive| delete(&archive, series, yes))
         }

@@ -173,7 +173,9 @@ impl Servers {
         let info = masters.first().filter(|_| !is_cluster).map(|master| &master.report.info);
         let id = |field| info.map(|info| info.get(field).to_owned()).filter(|id| !id.is_empty());
         let founder_field = FOUNDER_FIELD.replace('-', "_");
-        let (group, founder) = (id("redoubt_group_id"), id(&founder_field));
+        let mut founders = masters.iter().map(|master| master.report.info.get(&founder_field));
+        let founder = founders.find(|id| !id.is_empty()).map(String::from);
+        let group = id("redoubt_group_id");
         // The group ID comes with the first replica, perhaps while no follower runs. The node ID outlasts restarts until
         // then, and the founder's ID also outlasts every change of master.
         names.extend(id("redoubt_node_id").into_iter().chain(founder.clone()));

@@ -47,9 +47,22 @@ class Backups:
     def _restore(self, series, *words):
         self.archive.run("restore", "--yes", *["--series", series] * (self.series > 1), *words)
 
-    def restore_into(self, machine, series, *words):
+    def _target(self, machine):
         self.archive.environment["REDISCLI_AUTH"] = self.fleet.passwords["default"]
-        self._restore(series, "--to", machine.address, *self.fleet.tool_options(), *words)
+        return "--to", machine.address, *self.fleet.tool_options()
+
+    def hand_over(self, machine):
+        """The machine's group may not have a master yet."""
+        def has_master():
+            output = self.archive.run("hand-over", "--yes", *self._target(machine), status=None)
+            if "cannot find the master" in output:
+                raise OSError(output)
+            assert f"as series {self.series + 1}" in output, output
+            return True
+        wait_until(has_master, "the new group has a master", RECOVERY, 0.5)
+
+    def restore_into(self, machine, series, *words):
+        self._restore(series, *self._target(machine), *words)
 
     def restore_to_file(self, series, *words):
         file, layout = self.reader.dir / "dump.rdb", ["--real-databases"] if self.fleet.shards else []

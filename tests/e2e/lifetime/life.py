@@ -74,6 +74,8 @@ class Life:
             self.begin_series()
 
     def begin_series(self):
+        if self.backups.series:
+            self.backups.hand_over(self.machines[0])
         self.backups.series += 1
         self.settle()
         self.backups.wait_past(now())

@@ -26,9 +26,7 @@ pub use chain::{Chain, Flush, Position, Ranges, Routed, Slots, Snapshot, merged}
 pub use cipher::Key;
 pub use flushes::FlushEvent;
 pub use holders::has as has_slot;
-#[cfg(test)]
-pub use index::Writer;
-pub use index::{Id, Index, Name};
+pub use index::{Id, Index, Name, Writer};
 pub use order::Gap;
 pub use record::Record;
 pub use series::{ADDRESS, Identity};

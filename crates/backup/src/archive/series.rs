@@ -1,4 +1,4 @@
-//! Whose data an archive holds. Each group that has written it has a series of its own.
+//! Whose data an archive holds. It belongs to the group of its present series, and each earlier owner has a series of its own.
 //!
 //! Invariant: a writer extends and expires only its own group's series.
 
@@ -38,13 +38,16 @@ impl Identity {
         if let (Some(own), Some(its)) = (&self.group, &other.group) {
             return own == its;
         }
+        if let (Some(own), Some(its)) = (&self.founder, &other.founder) {
+            return own == its;
+        }
         self.is_cluster == other.is_cluster
             && self.names.intersection(&other.names).any(|name| !name.starts_with(ADDRESS))
     }
 
     /// Whether its IDs outlast a restart of all members.
     pub fn is_durable(&self) -> bool {
-        self.is_cluster || self.group.is_some()
+        self.is_cluster || self.group.is_some() || self.founder.is_some()
     }
 
     /// Takes the present names of the same group.

@@ -1,7 +1,9 @@
-//! Decides when a follower may become the archive's writer, and of which series. It does no I/O: each [`Answer`] gives the next [`Step`].
+//! Decides when a follower may become the archive's writer. It does no I/O: each [`Answer`] gives the next [`Step`].
 //!
-//! The writer counts as dead when the store has answered for the length of its lease without showing a new generation. Only
-//! within one group may clocks, process IDs or the master's word shorten that wait.
+//! Invariant: a follower writes only an archive that belongs to its group. Only `hand_over` changes whose it is.
+//!
+//! The writer counts as dead when the store has answered for the length of its lease without showing a new generation. Clocks,
+//! process IDs or the master's word may shorten that wait.
 //! The lease does not run while the store refuses writes, because the writer then holds a buffer that a takeover would lose.
 
 #[cfg(test)]
@@ -9,7 +11,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use stdx::MonoMs;
 
 use super::{FollowOptions, Now, Phase};
@@ -23,8 +25,6 @@ const CALM_MS: u64 = 120_000;
 const REPORT_MS: u64 = 2500;
 /// After an outage, a request of the writer may hang for this long.
 const RECOVERY_MS: u64 = 20_000;
-/// How long sentinels get to give a master its group ID, before it begins a series without one.
-const ID_MS: u64 = 10_000;
 
 /// What a Redoubt master says of the writer. Asking it costs no request to the store.
 #[derive(Clone, Copy)]
@@ -106,6 +106,8 @@ pub struct Lease {
     failed_at: Option<MonoMs>,
     /// The last attempt to write has failed.
     is_unwritable: bool,
+    /// The archive's ID and series, when they were last found to be this group's.
+    own_series: Option<(String, u32)>,
 }
 
 impl Lease {
@@ -121,6 +123,7 @@ impl Lease {
             confirmed_at: None,
             failed_at: None,
             is_unwritable: false,
+            own_series: None,
         }
     }
 
@@ -227,65 +230,58 @@ impl Lease {
         self.is_unwritable = false;
         match self.round.layout.take() {
             Some(layout) => self.decide(layout),
-            None if self.witness.is_none() || self.is_vacant(true) => Ok(Step::FindMasters),
+            None if self.witness.is_none() || self.is_vacant() => Ok(Step::FindMasters),
             None => Ok(Step::Wait),
         }
     }
 
-    fn is_vacant(&self, is_own: bool) -> bool {
+    fn is_vacant(&self) -> bool {
         let Some(seen @ Seen { index: Index { writer, .. }, .. }) = &self.seen else { return true };
         let is_followed = self.witness.is_some_and(|(it, _)| it.followers > 0);
-        let is_recovering = (is_followed || !is_own)
-            && self.failed_at.is_some_and(|at| self.now.since(at) < RECOVERY_MS);
+        let is_recovering =
+            is_followed && self.failed_at.is_some_and(|at| self.now.since(at) < RECOVERY_MS);
         let is_gone = seen.has_dead_writer || !writer.is_running(self.now.unix);
         writer.lease_ms == 0
-            || (is_own && !seen.is_fresh && !is_followed && self.failed_at.is_none() && is_gone)
+            || (!seen.is_fresh && !is_followed && self.failed_at.is_none() && is_gone)
             || (!is_recovering && self.now.since(seen.since) >= writer.lease_ms)
     }
 
-    /// Whether the present series is this group's. Fails if the group may not have one of its own either.
-    fn is_own(&self, layout: &Layout) -> Result<bool> {
-        let Some(Seen { index, is_fresh, .. }) = &self.seen else { return Ok(true) };
-        let (is_comparable, is_starting) =
-            (layout.is_comparable(&index.source), self.phase == Phase::Starting);
-        if layout.identity.is_same(&index.source) || (!is_comparable && !is_starting) {
-            return Ok(true);
-        }
+    /// Fails if the archive belongs to another group.
+    fn check_owner(&mut self, layout: &Layout) -> Result<()> {
+        let Some(Seen { index, is_fresh, .. }) = &self.seen else { return Ok(()) };
+        let (owner, series) = (&index.source, Some((index.id.clone(), index.number())));
+        let is_starting = self.phase == Phase::Starting;
+        // A source without lasting IDs is known by its address, or by having been followed here before.
         let is_written = *is_fresh && index.writer.lease_ms > 0;
-        let shares_address = !layout.identity.names.is_disjoint(&index.source.names);
-        let may_begin = shares_address || layout.awaits_id || layout.identity.is_durable();
-        if is_starting && (is_written || !may_begin) {
-            let (location, source) = (&self.options.location, &index.source);
-            let state = if is_written { ", whose follower is running" } else { "" };
-            return Err(refusal(format!(
-                "{location} is the archive of another group ({source}){state}; choose another location"
-            )));
+        let is_known = (!is_written && !layout.identity.names.is_disjoint(&owner.names))
+            || (!is_starting && self.own_series == series);
+        if layout.identity.is_same(owner) || (is_known && !layout.is_comparable(owner)) {
+            self.own_series = series;
+            return Ok(());
         }
-        Ok(!is_comparable)
+        let text = format!(
+            "{} is the archive of another group ({owner}), so this group has no backup. Choose another location, or if this \
+             group replaces that one, run `redoubt backup hand-over`",
+            self.options.location
+        );
+        // Nobody watches a machine's follower start, and it is to begin as soon as the archive is handed over.
+        Err(if is_starting && !self.options.is_of_machine { refusal(text) } else { anyhow!(text) })
     }
 
     fn decide(&mut self, layout: Layout) -> Result<Step> {
-        let (is_own, identity) = (self.is_own(&layout)?, layout.identity.clone());
+        self.check_owner(&layout)?;
         self.round.layout = Some(layout);
-        let Some(Seen { index, since, is_fresh, .. }) = &self.seen else {
+        let Some(Seen { index, is_fresh, .. }) = &self.seen else {
             return Ok(Step::FindStranger);
         };
-        if !self.is_vacant(is_own) {
-            if *is_fresh && std::mem::replace(&mut self.phase, Phase::Standby) != Phase::Standby {
-                let (host, pid) = (topology::printable(&index.writer.host), index.writer.pid);
-                self.lines
-                    .push(format!("Standing by: process {pid} on {host} writes the archive."));
-            }
-            return Ok(Step::Wait);
+        if self.is_vacant() {
+            return Ok(self.take_over(index.clone()));
         }
-        let mut next = index.clone();
-        if !is_own {
-            if !identity.is_durable() && self.now.since(*since) < ID_MS {
-                return Ok(Step::Wait);
-            }
-            next.switch_series(&identity);
+        if *is_fresh && std::mem::replace(&mut self.phase, Phase::Standby) != Phase::Standby {
+            let (host, pid) = (topology::printable(&index.writer.host), index.writer.pid);
+            self.lines.push(format!("Standing by: process {pid} on {host} writes the archive."));
         }
-        Ok(self.take_over(next))
+        Ok(Step::Wait)
     }
 
     fn take_over(&self, mut index: Index) -> Step {
@@ -300,16 +296,7 @@ impl Lease {
     fn become_writer(&mut self, index: Box<Index>, layout: Layout) -> Step {
         let since = self.now.mono;
         let own = Seen { index: (*index).clone(), since, is_fresh: false, has_dead_writer: true };
-        if let Some(Seen { index: before, .. }) = self.seen.replace(own)
-            && before.number() != index.number()
-        {
-            self.lines.push(format!(
-                "This group writes series {}. Series {} is that of another {}, and stays until `redoubt backup delete` removes it.",
-                index.number(),
-                before.number(),
-                before.source
-            ));
-        }
+        (self.seen, self.own_series) = (Some(own), Some((index.id.clone(), index.number())));
         self.lines.push(format!("Writing the archive {}.", self.options.location));
         (self.phase, self.witness, self.confirmed_at) = (Phase::Writing, None, None);
         Step::Write(index, layout)

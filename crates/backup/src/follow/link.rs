@@ -253,7 +253,7 @@ impl Link {
             cx.draft.release(id);
             cx.log(format!("{address} has dropped the log after {until}, so the archive has a gap. A larger repl-backlog-size prevents that."));
         }
-        cx.log(format!("Taking a snapshot of {address}."));
+        cx.log(format!("Taking a snapshot of {address} at offset {}.", position.offset));
         let id = *self.reserved.insert(cx.draft.begin_snapshot());
         self.order(cx, Order::Store(id));
         State::Storing(position, facts)

@@ -13,6 +13,7 @@ mod draft;
 mod driver;
 mod findings;
 mod following;
+pub(crate) mod hand_over;
 mod lease;
 mod lineage;
 mod link;

@@ -151,6 +151,7 @@ pub fn start_empty(
         os::thread::sleep(super::POLL);
         card = access.ask(at, &Request::Status).unwrap_or(card);
     }
-    Ok("The machines have founded an empty group. `redoubt backup restore` brings the data back."
+    Ok("The machines have founded an empty group. `redoubt backup restore` brings the data back. The archive still belongs to \
+        the old group: if this one replaces it, run `redoubt backup hand-over`."
         .into())
 }

@@ -1,7 +1,7 @@
 //! When a standby takes over.
 
 use super::*;
-use crate::archive::Writer;
+use crate::archive::{Identity, Writer};
 use crate::follow::tests::{at, layout, options};
 
 /// A standby, a store and a master. One round is played each second.
@@ -13,6 +13,8 @@ struct Rig {
     has_dead_writer: bool,
     testimony: Option<Testimony>,
     reads: usize,
+    /// The group of the standby.
+    identity: Identity,
 }
 
 impl Rig {
@@ -29,6 +31,7 @@ impl Rig {
             has_dead_writer,
             testimony,
             reads,
+            identity: layout("a").identity,
         }
     }
 
@@ -39,7 +42,10 @@ impl Rig {
         loop {
             let written = if self.is_full { Err(anyhow::anyhow!("full")) } else { Ok(()) };
             answer = match self.lease.handle(now, answer)? {
-                Step::FindMasters => Answer::Masters(layout("a"), self.testimony),
+                Step::FindMasters => {
+                    let identity = self.identity.clone();
+                    Answer::Masters(Layout { identity, ..layout("a") }, self.testimony)
+                }
                 Step::AskMaster => Answer::Testimony(self.testimony),
                 Step::Read(known) => {
                     self.reads += 1;
@@ -93,10 +99,48 @@ fn a_master_that_shows_progress_spares_the_store() {
 }
 
 #[test]
-fn the_running_archive_of_another_group_is_refused() {
-    let mut rig = Rig::new();
-    rig.index.source.group = Some("another".into());
-    assert!(!rig.round().unwrap());
+fn the_archive_of_another_group_is_refused_although_its_writer_has_stopped() {
+    for lease_ms in [8000, 0] {
+        let mut rig = Rig::new();
+        (rig.index.source.group, rig.index.writer.lease_ms) = (Some("another".into()), lease_ms);
+        assert!(rig.round().unwrap_err().is::<crate::Refusal>());
+    }
+}
+
+#[test]
+fn a_machine_waits_until_the_archive_is_handed_over() {
+    let lease = Lease::new(FollowOptions { is_of_machine: true, ..options() });
+    let mut rig = Rig { lease, ..Rig::new() };
+    (rig.index.source.group, rig.index.writer.lease_ms) = (Some("another".into()), 0);
+    assert!((0..60).all(|_| !rig.round().unwrap_err().is::<crate::Refusal>()));
+    rig.index.switch_series(&rig.identity);
     rig.index.generation += 1;
-    assert!(rig.round().unwrap_err().is::<crate::Refusal>());
+    assert_eq!(rig.seconds_until_takeover(), Some(0));
+}
+
+#[test]
+fn a_standby_does_not_take_back_an_archive_that_was_handed_over() {
+    let server = |name: &str| Identity { names: [name.into()].into(), ..Identity::default() };
+    let group = |id: &str| Identity { group: Some(id.into()), ..Identity::default() };
+    for (own, other) in [(group("a"), group("b")), (server("a"), server("b"))] {
+        let mut rig = Rig { identity: own.clone(), ..Rig::new() };
+        (rig.index.source, rig.index.chains) = (own, vec![Default::default()]);
+        for generation in 0..3 {
+            rig.index.generation = generation;
+            assert!(!rig.round().unwrap());
+        }
+        rig.index.switch_series(&other);
+        (rig.index.generation, rig.index.writer.lease_ms) = (3, 0);
+        assert_eq!((rig.lease.phase, rig.seconds_until_takeover()), (Phase::Standby, None));
+    }
+}
+
+#[test]
+fn machines_with_another_founder_are_another_group_although_they_began_with_its_data() {
+    let machines = |founder: &str| Identity {
+        names: [founder.into(), "a replication ID".into()].into(),
+        founder: Some(founder.into()),
+        ..Identity::default()
+    };
+    assert!(machines("a").is_same(&machines("a")) && !machines("a").is_same(&machines("b")));
 }
