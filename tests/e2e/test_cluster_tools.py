@@ -251,6 +251,10 @@ def test_import(cluster):
         client.set(key, value)
     from_source = ["import", cluster.entry, "--cluster-from", address(source)]
 
+    code, out, _ = cluster.ours(*from_source)
+    assert code == 1 and "also has keys in database 1" in out and source.cmd("DBSIZE") == 2
+    source.client(db=1).flushdb()
+
     # As redis-cli does it: database 0, keys as they are.
     copied = cluster.good(*from_source, "--cluster-copy")
     assert sorted(copied.splitlines()[-2:]) == sorted(cluster.theirs(*from_source, "--cluster-copy", "--cluster-replace")[1]
@@ -259,7 +263,6 @@ def test_import(cluster):
     assert code == 1 and "BUSYKEY" in out
     cluster.good(*from_source, "--cluster-replace")
     assert source.cmd("DBSIZE") == 0
-    assert list(source.info("keyspace")) == ["db1"]
     assert run([redoubt_binary(), "cli", "-c", "-p", cluster.nodes[0].port, "get", "a"])[1].strip() == "plain"
 
 

@@ -19,6 +19,7 @@
 
 pub mod args;
 mod cluster;
+pub mod databases;
 mod discovery;
 mod guard;
 mod link;
@@ -46,7 +47,7 @@ pub use record::{Info, Instance, Record, Replica, items, records, text};
 pub use report::{Report, View};
 pub use resolve::Resolve;
 pub use stdx::{Address, printable};
-pub use survey::{Found, Master, ask_all, find_masters, masters_among, survey};
+pub use survey::{Found, Master, ask_all, find_masters, masters_among, survey, survey_masters};
 pub use sync::{Problem, SyncStatus, VoterStatus};
 pub use unsupported::{Unsupported, replicates_json_alike};
 pub use url::Url;

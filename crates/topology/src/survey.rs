@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::map::runs;
-use crate::{Address, Failure, Kind, Link, Member, Options, Report, Resolve, SLOTS, Trust};
+use crate::{Address, Failure, Kind, Link, Member, Options, Report, Resolve, SLOTS, Trust, View};
 
 const MEMBERS_MAX: usize = 2000;
 const THREADS_MAX: usize = 32;
@@ -39,6 +39,28 @@ pub fn survey<T: Send>(
     options: &Options,
     inspect: impl Fn(&mut Link, &Report) -> Result<T, Failure> + Sync,
 ) -> Vec<Found<T>> {
+    survey_some(seeds, options, inspect, |_, _| true)
+}
+
+/// The same without the members that a report shows to be replicas, which may be out of reach.
+pub fn survey_masters(seeds: &[Member], options: &Options) -> Vec<Found<()>> {
+    let is_replica = |report: &Report, at: &Address| {
+        let is_listed = |view: &View| view.replicas.iter().any(|it| it.address() == *at);
+        let is_master = |view: &View| view.current_master().address() == *at;
+        report.info.replicas().any(|it| it.address == *at)
+            || report.cluster.iter().any(|node| node.address() == *at && node.is("slave"))
+            || (report.views.iter().any(is_listed) && !report.views.iter().any(is_master))
+    };
+    survey_some(seeds, options, |_, _| Ok(()), |report, at| !is_replica(report, at))
+}
+
+/// `follows` decides whether a member that a report names is asked.
+fn survey_some<T: Send>(
+    seeds: &[Member],
+    options: &Options,
+    inspect: impl Fn(&mut Link, &Report) -> Result<T, Failure> + Sync,
+    follows: impl Fn(&Report, &Address) -> bool,
+) -> Vec<Found<T>> {
     // What one seed says of its group must not decide whether another gets a login.
     let (named, before) = (
         Vec::from_iter(seeds.iter().flat_map(|it| it.address.expand())),
@@ -67,8 +89,11 @@ pub fn survey<T: Send>(
         let mut wave: Vec<_> = queue.extract_if(.., |member| member.trust == trust).collect();
         wave.retain(|member| seen.len() < MEMBERS_MAX && seen.insert(member.address.clone()));
         for (result, member) in ask_all(&wave, ask).into_iter().zip(wave) {
-            let named = result.iter().flat_map(|(report, _)| report.neighbors(trust));
-            queue.extend(named.filter(|member| !seen.contains(&member.address)));
+            if let Ok((report, _)) = &result {
+                let named = report.neighbors(trust).into_iter();
+                let unseen = named.filter(|member| !seen.contains(&member.address));
+                queue.extend(unseen.filter(|member| follows(report, &member.address)));
+            }
             found.push(Found { member, result });
         }
     }
@@ -185,7 +210,7 @@ pub fn masters_among(found: &[Found<()>], group: Option<&str>) -> Result<Vec<Mas
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ClusterNode, Info, Instance, Record, View};
+    use crate::{ClusterNode, Info, Instance, Record};
 
     fn at(port: u16, report: Report) -> Found<()> {
         Found { member: Member::seed(Address::new("h", port)), result: Ok((report, ())) }

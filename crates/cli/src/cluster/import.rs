@@ -2,6 +2,8 @@
 //!
 //! As in redis-cli, the source itself sends each key of its database 0 by MIGRATE.
 
+use resp::Value;
+
 use super::check;
 use super::group::{Call, Group, Stop, contains, stop};
 use super::options::host_and_port;
@@ -49,8 +51,19 @@ pub fn run(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
     }
     let owners = owners(&group);
     let mut import = Import { call, tool, name: from, options, owners, group: &mut group };
+    import.refuse_other_databases()?;
     import.warn_of_losses()?;
     import.database(&Interrupt::watch())
+}
+
+/// The replies that tell which databases have keys.
+fn value(answer: Answer) -> Value {
+    match answer {
+        Answer::Error(text) => Value::Error(text),
+        Answer::Integer(number) => Value::Int(number),
+        Answer::List(_, items) => Value::Array(items.into_iter().map(value).collect()),
+        other => other.text().map_or(Value::Null, |text| Value::Bulk(text.to_vec())),
+    }
 }
 
 /// Which member owns which slot.
@@ -77,6 +90,21 @@ impl Import<'_> {
     fn refused(&self, text: &[u8]) -> Stop {
         let text = String::from_utf8_lossy(text);
         stop(format!("Source {} replied with error:\n{}", self.name, text.trim_end()))
+    }
+
+    /// A cluster has only database 0, so the keys of any other would stay behind.
+    fn refuse_other_databases(&mut self) -> Result<(), Stop> {
+        let found = topology::databases::in_use(|words| self.tool.ask(words).map(value))?;
+        let others = found.map_err(|why| stop(format!("[ERR] {why}")))?;
+        let others = Vec::from_iter(others.iter().filter(|db| **db != 0).map(usize::to_string));
+        if others.is_empty() {
+            return Ok(());
+        }
+        Err(stop(format!(
+            "[ERR] Nothing was imported: the source also has keys in database {}, and import takes only database 0. \
+             `redoubt backup copy` copies all databases, or with --db 0 only that one.",
+            others.join(", ")
+        )))
     }
 
     /// Says what the application will not find where it was.
