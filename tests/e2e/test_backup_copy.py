@@ -2,14 +2,19 @@
 
 import contextlib
 import os
+import re
+import select
+import socket
 import subprocess
+import threading
 import time
+import types
 
 import pytest
 
 from backup_support import RECOVERY, address, contents
 from group_shapes import Group
-from harness import NEWER, PRODUCT, fill_with_everything, free_port, library, redoubt_binary, wait_until
+from harness import NEWER, PRODUCT, encode, fill_with_everything, free_port, library, redoubt_binary, wait_until
 from node_support import ENVIRONMENT, PASSWORD
 from test_cluster import build, cluster_client, members
 from test_tls import certs, tls_lines  # noqa: F401
@@ -136,7 +141,7 @@ def test_expiry_is_no_change_and_nor_is_a_write_outside_the_selection(world):
     assert not target.client(db=2).exists("queue:lock", "queue:other", "cache:page")
 
 
-def test_a_merge_adds_each_job_once_although_the_source_changes_and_names_what_it_cannot_merge(world):
+def test_a_merge_adds_each_job_once_although_the_source_changes(world):
     source, target = world.server("redis", HOSTED), world.server(PRODUCT)
     source.cmd("LPUSH", "jobs", "a", "same", "same")
     for server, worker in (source, "old"), (target, "new"):
@@ -146,9 +151,6 @@ def test_a_merge_adds_each_job_once_although_the_source_changes_and_names_what_i
     assert target.cmd("RPOP", "jobs", 9) == ["a", "same", "same"]
     assert "--replace" not in copy(source, target, "--merge")
     assert target.cmd("RPOP", "jobs", 9) == ["late"]
-
-    source.cmd("ZADD", "scheduled", 1, "old"), target.cmd("ZADD", "scheduled", 2, "new")
-    assert '"scheduled" differs' in copy(source, target, "--merge", status=1) and not target.cmd("EXISTS", "jobs")
 
 
 def test_a_refusal_writes_nothing(world):
@@ -209,3 +211,116 @@ def test_a_killed_copy_can_be_run_again(world):
     began = time.monotonic()
     copy(source, target)
     print(f"{count} keys copied in {time.monotonic() - began:.1f} s")
+
+
+class Provider:
+    """Relays requests to a server one by one. `edit` gets each command's name and the encoded reply, and returns another."""
+
+    def __init__(self, world, server, edit):
+        self.server, self.edit, self.listener = server, edit, socket.create_server(("127.0.0.1", 0))
+        self.url = f"redis://reader@127.0.0.1:{self.listener.getsockname()[1]}"
+        threading.Thread(target=self._accept, daemon=True).start()
+        world.background(self)
+
+    def _accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=self._relay, args=[self.listener.accept()[0]], daemon=True).start()
+
+    def _relay(self, client):
+        def message(file):
+            if not (line := file.readline()):
+                raise ConnectionError
+            size = int(line[1:]) if line[:1] in b"$*" else -1
+            if line.startswith(b"$") and size >= 0:
+                return line + file.read(size + 2)
+            return line + b"".join(message(file) for _ in range(size))
+
+        with contextlib.suppress(OSError), client, socket.create_connection((self.server.ip, self.server.port)) as inner:
+            requests, replies = client.makefile("rb"), inner.makefile("rb")
+            while request := message(requests):
+                inner.sendall(request)
+                client.sendall(self.edit(request.split(b"\r\n")[2], message(replies)))
+
+    def close(self):
+        self.listener.close()
+
+
+@pytest.mark.parametrize("rules", ["", "-dbsize"])
+def test_a_source_whose_info_has_no_keyspace_is_copied(world, rules):
+    source, target = world.server("redis", f"{HOSTED} {rules}"), world.server(PRODUCT)
+    for db in 0, 3:
+        source.client(db=db).set("order", db)
+    # The length of the reply stays.
+    url = Provider(world, source, lambda name, reply: re.sub(rb"Keyspace|db\d:", lambda it: b"x" * len(it[0]), reply)).url
+    assert "Copied 1 key." in copy(url, target, "--db", 3)
+    copy(url, target, "--replace")
+    assert_equal([source], [target], (0, 3))
+
+
+def test_a_scan_that_hides_keys_fails_the_copy_before_anything_is_deleted(world):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    for server in source, target:
+        server.cmd("SET", "order", 1)
+    url = Provider(world, source, lambda name, reply: b"*2\r\n$1\r\n0\r\n*0\r\n" if name == b"SCAN" else reply).url
+    assert "counts 1 key in database 0, but SCAN shows only 0" in copy(url, target, "--replace", status=1)
+    assert "refuses SELECT" in copy(source, target, "--replace", "--db", 16, "--into-db", 0, status=1)
+    assert target.cmd("DBSIZE") == 1
+
+
+def test_a_target_that_loses_values_gets_no_jobs(world):
+    source, target = world.server("redis", HOSTED), world.server("redis")
+    source.cmd("HSET", "job:1", "data", 1), source.cmd("RPUSH", "jobs", 1)
+
+    def lose(name, reply):
+        if name == b"RESTORE":
+            target.cmd("DEL", "job:1")
+        return reply
+
+    relay = types.SimpleNamespace(ip="127.0.0.1", port=Provider(world, target, lose).listener.getsockname()[1])
+    assert '"job:1" is missing' in copy(source, relay, status=1) and not target.cmd("EXISTS", "jobs")
+
+
+def test_a_copy_leaves_the_replicas_alone(world):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    source.cmd("SET", "k", 1)
+    with socket.create_server(("127.0.0.1", 0)) as silent, contextlib.closing(source.raw()) as link:
+        link.command("REPLCONF", "listening-port", silent.getsockname()[1])
+        link.send(encode("PSYNC", "?", -1))
+        wait_until(lambda: "slave0" in source.info("replication"), "the replica is listed")
+        copy(source, target)
+        assert not select.select([silent], [], [], 0)[0]
+
+
+@pytest.mark.parametrize("default", ["nopass", "resetpass >old"])
+def test_users_and_settings_come_along_and_the_target_keeps_its_password(world, default):
+    users = "user reader on >hosted ~* +@all", "user shop on >pw ~shop:* +get"
+    source = world.server("redis", *users, "timeout 77", "maxmemory 50mb", "appendfsync no")
+    source.cmd("ACL", "SETUSER", "default", *default.split())
+    target = Group(world, "one").start().machines[0]
+    before = target.cmd("CONFIG", "GET", "maxmemory"), target.cmd("CONFIG", "GET", "appendfsync")
+    copy(source, target, "--with-settings")
+    assert (target.cmd("CONFIG", "GET", "maxmemory"), target.cmd("CONFIG", "GET", "appendfsync")) == before
+    assert target.cmd("CONFIG", "GET", "timeout")[1] == "77"
+    assert target.at(target.port, "GET", "shop:1", login=["shop", "pw"]) is None
+    logins = [str(target.at(target.port, "PING", login=[it])).split()[0] for it in (PASSWORD, "old", "any")]
+    assert logins == ["PONG", "WRONGPASS" if default == "nopass" else "PONG", "WRONGPASS"]
+
+
+def test_settings_that_cannot_be_read_stop_the_copy(world):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    source.cmd("SET", "k", 1)
+    assert "cannot read the source's users" in copy(source, target, "--with-settings", status=1)
+    assert target.cmd("DBSIZE") == 0
+
+
+@FULL
+def test_a_copied_password_ends_with_its_overlap(world):
+    source, target = Group(world, "one").start(), Group(world, "shards").start()
+    old, new = source.machines[0], target.machines[0]
+    old.cmd("ACL", "SETUSER", "app", "on", ">old-secret", "+ping")
+    source.run("password", "--of", "app", "--overlap", "40s", REDOUBT_NEW_PASSWORD="new-secret")
+    assert "stays valid until" in copy(f"redis://:{PASSWORD}@{address(old)}", new, "--with-settings")
+    assert new.cmd("ACL", "USERS") == ["app", "default"]
+    wait_until(lambda: "WRONGPASS" in str(new.at(new.port, "PING", login=["app", "old-secret"])), "it ends", RECOVERY, 1)
+    assert new.at(new.port, "PING", login=["app", "new-secret"]) == "PONG"

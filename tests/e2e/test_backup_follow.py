@@ -57,7 +57,7 @@ def test_functions_and_users_are_restored_as_of_the_moment(world, shape):
     for words in ["ACL", "DELUSER", "app"], ["FUNCTION", "FLUSH"]:
         assert machine.cmd(*words)
         archive.wait_current()
-        archive.restore(machine, "--replace", "--with-settings", until=when)
+        archive.restore(machine, "--replace", "--with-settings", "--with-old-users", until=when)
         assert "app" in machine.cmd("ACL", "USERS") and machine.cmd("FCALL", "f", 1, "k") == 1
         when = moment()
 

@@ -159,12 +159,11 @@ def test_a_truncated_object_causes_a_new_snapshot(world, directory):
     assert re.findall(r"^[a-z]+", archive.run("list"), re.MULTILINE) == ["damaged", "exact", "missing"]
 
 
-def test_the_plan_mentions_skipped_lists_and_changing_passwords(world):
+def test_the_plan_mentions_changing_passwords(world):
     source, archive = world.server(PRODUCT, "group-settings yes"), Archive(world)
     archive.follow(source)
     for command in ("ACL SETUSER shop on", "RPUSH jobs a", "SET text a"):
         source.cmd(*command.split())
     archive.wait_current()
-    assert "--merge" not in archive.restore(source, "--match", "text")
-    output = archive.restore(source, "--with-settings")
-    assert "--merge" in output and "may stop working" in output
+    assert "may stop working" not in archive.restore(source)
+    assert "may stop working" in archive.restore(source, "--with-settings")

@@ -112,7 +112,7 @@ def test_a_second_group_with_the_same_options_leaves_the_archive_to_its_owner(wo
     assert "Wrote 1 key to" in archive.run("restore", "--series", 1, "--output", world.dir / "own.rdb")
 
 
-def test_users_are_those_of_the_moment(world):
+def test_users_are_the_newest_unless_old_ones_are_asked_for(world):
     source, target = (world.server(PRODUCT, "group-settings yes") for _ in range(2))
     archive = Archive(world)
     archive.follow(source)
@@ -121,7 +121,8 @@ def test_users_are_those_of_the_moment(world):
     archive.wait_current()
     for options, users in (
         ([], ["default"]), (["--with-settings"], ["default", "early", "late"]),
-        (["--with-settings", "--before-flush", "--replace"], ["default", "early"]),
+        (["--with-settings", "--before-flush", "--replace"], ["default", "early", "late"]),
+        (["--with-settings", "--with-old-users", "--before-flush", "--replace"], ["default", "early"]),
     ):
         archive.restore(target, *options)
         assert target.cmd("ACL", "USERS") == users

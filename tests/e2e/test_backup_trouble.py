@@ -148,7 +148,7 @@ def test_a_restored_password_ends_with_its_overlap(world, shape):
 
     def restore():
         words = ["--until", f"@{during / 1000:.3f}", "--to", machine.address, "-a", PASSWORD]
-        return archive.run("restore", *words, "--with-settings", "--yes")
+        return archive.run("restore", *words, "--with-settings", "--with-old-users", "--yes")
 
     archive.wait_current()
     source.machines[0].cmd("ACL", "SETUSER", "app", "on", f">{passwords[0]}", "+ping")

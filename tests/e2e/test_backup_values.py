@@ -138,12 +138,13 @@ def test_databases_move_into_a_cluster_and_back(world, pins):
 
     ask_all(cache, [("MSET", "page", "bad"), ("SET", "extra", 1)])
     ask_all(queue, [("RPUSH", "jobs", 2), ("SET", "result", 1)])
-    archive.restore(node, "--db", 0, "--replace")
+    newest = "--before", "1ms ago"
+    archive.restore(node, *newest, "--db", 0, "--replace")
     assert ask_all(cache, [("GET", "page"), ("DBSIZE",)]) == [b"good", 1]
     assert ask_all(queue, [("LLEN", "jobs"), ("DBSIZE",)]) == [2, 3]
-    archive.restore(node, "--db", 1, "--into-db", 2, "--match", "jo*")
+    archive.restore(node, *newest, "--db", 1, "--into-db", 2, "--match", "jo*")
     assert spare.command("KEYS", "*") == [b"jobs"]
-    assert 'db 1 "jobs"' in archive.restore(node, "--match", "{redoubt-db1}j*")
+    assert 'db 1 "jobs"' in archive.restore(node, *newest, "--match", "{redoubt-db1}j*")
 
     back, from_file = world.server(PRODUCT), world.server("redis", start=False)
     archive.restore(back)

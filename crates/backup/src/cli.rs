@@ -20,7 +20,9 @@ use topology::{Address, Login};
 use crate::archive::{Archive, Key, Ranges};
 use crate::follow::{FollowOptions, Follower, Phase, hand_over, writer};
 use crate::restore::local::Files;
-use crate::restore::{Archived, End, Filter, Mode, Moment, Restore, Source, confirm};
+use crate::restore::{
+    Archived, End, Filter, Mode, Moment, ReadSettings, Restore, Source, Users, confirm,
+};
 use crate::servers::Servers;
 use crate::store::{self, Location, check_mounted};
 use crate::{report, time};
@@ -182,13 +184,19 @@ struct RestoreArgs {
     /// Make the target equal to the moment: also overwrite and delete keys [default: only add missing keys]
     #[arg(long)]
     replace: bool,
-    /// Put the elements of lists back beside those that were pushed since, once
+    /// Put jobs and other elements back beside those that the target has, once [default: refuse if a queue lacks jobs]
     #[arg(long, value_name = "END", num_args = 0..=1, require_equals = true, default_missing_value = "auto")]
     #[arg(conflicts_with_all = ["output", "replace"])]
     merge: Option<End>,
-    /// Also restore the group's users and shared directives
+    /// Leave out the old jobs of queues that the target has
+    #[arg(long, conflicts_with_all = ["output", "replace", "merge"])]
+    no_merge: bool,
+    /// Also restore the group's shared directives, and the newest users of the archive
     #[arg(long, conflicts_with = "output")]
     with_settings: bool,
+    /// Restore the users of the moment instead, including passwords that have been revoked since
+    #[arg(long, requires = "with_settings")]
+    with_old_users: bool,
     /// Restore even if the data seems not to fit
     #[arg(long, conflicts_with = "output")]
     skip_memory_check: bool,
@@ -289,6 +297,7 @@ pub fn main(
     args: Vec<OsString>,
     open_log: fn() -> fn(&[u8]),
     machine_login: MachineLogin,
+    read_settings: ReadSettings,
 ) -> ExitCode {
     let Cli { command } = topology::args::parse(args);
     structures::hash::set_seed(u64::from_le_bytes(crate::random_bytes()));
@@ -302,7 +311,7 @@ pub fn main(
         }
         Command::Verify(archive) => archive.open().and_then(|archive| report::verify(&archive)),
         Command::Restore(args) => restore(args, machine_login),
-        Command::Copy(args) => args.run(machine_login),
+        Command::Copy(args) => args.run(machine_login, read_settings),
         Command::HandOver { archive, to, yes, group } => archive
             .open()
             .and_then(|archive| hand_over::run(&archive, group.servers(to, machine_login)?, yes)),
@@ -379,6 +388,7 @@ fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {
             scope: args.slots.clone(),
         })),
     };
+    let users = if args.with_old_users { Users::OfTheMoment } else { Users::Newest };
     let restore = Restore {
         source,
         moment: args
@@ -392,8 +402,8 @@ fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {
             slots: args.slots,
             pattern: args.pattern.map(OsString::into_vec),
         },
-        mode: Mode::new(args.replace, args.merge),
-        with_settings: args.with_settings,
+        mode: if args.no_merge { Mode::Skip } else { Mode::new(args.replace, args.merge) },
+        settings: args.with_settings.then_some(users),
         checks_memory: !args.skip_memory_check,
         drops_module_data: args.drop_module_data,
         pins_database_0: args.pin_database_0,

@@ -31,6 +31,8 @@ pub struct Build {
     /// The encodings. Lists are compressed whatever this says.
     pub limits: Limits,
     pub counts_pushes: bool,
+    /// Only the users and settings are wanted.
+    pub skips_keys: bool,
 }
 
 /// What a [`Dataset`] holds besides keys.
@@ -53,6 +55,7 @@ pub struct Dataset {
     space: Keyspace,
     pub extras: Extras,
     counts_pushes: bool,
+    skips_keys: bool,
     /// The time up to which [`Dataset::replay`] has come.
     pub reached: i64,
     /// The times of the failovers whose discarded writes it has left out.
@@ -90,7 +93,7 @@ fn database(number: Option<u64>) -> Result<usize> {
 }
 
 impl Dataset {
-    pub fn new(Build { limits, counts_pushes }: Build) -> Dataset {
+    pub fn new(Build { limits, counts_pushes, skips_keys }: Build) -> Dataset {
         let env = Env {
             now: UnixMs(0),
             limits: Limits { list_compress_depth: limits.list_compress_depth.max(1), ..limits },
@@ -118,6 +121,7 @@ impl Dataset {
             space: Keyspace::new(DATABASES, 1, StripeBy::Hash),
             extras: Extras::default(),
             counts_pushes,
+            skips_keys,
             reached: 0,
             cuts: BTreeSet::new(),
             stream_db: 0,
@@ -209,6 +213,7 @@ impl Dataset {
                 }
                 Event::SelectDb(number) => db = database(Some(number))?,
                 Event::Function(source) => self.add_library(source)?,
+                Event::Key(_) if self.skips_keys => {}
                 Event::Key(record) => {
                     let entry = match record.value {
                         Loaded::Text(text) => Entry::new_str(record.key, text, record.expire_at),
@@ -245,7 +250,7 @@ impl Dataset {
             let args = decoder.args(&rest[..consumed]);
             if args.is(0, "select") {
                 db = database(args.get(1).and_then(parse_u64))?;
-            } else {
+            } else if !self.skips_keys || settings::from_record(&args).is_some() {
                 self.run(db, &args).with_context(|| args.at(0).escape_ascii().to_string())?;
             }
             rest = &rest[consumed..];

@@ -28,6 +28,7 @@ mod time;
 pub use archive::Key;
 pub use cli::{MachineLogin, check_follow, command, holds_backup, main};
 pub use follow::{FollowOptions, Follower, Phase, Status};
+pub use restore::ReadSettings;
 pub use servers::{Access, Servers};
 pub use store::{Listed, Location, Store, Upload};
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
 use group::wire::FOUNDER_FIELD;
-use topology::{Address, Failure, Found, Master, Member, Options, Report, Trust, survey};
+use topology::{
+    Address, Failure, Found, Master, Member, Options, Report, Trust, survey, survey_masters,
+};
 
 use crate::archive::{ADDRESS, Identity};
 
@@ -99,9 +101,10 @@ impl Servers {
         (self.access)()
     }
 
-    /// The master of every slot.
+    /// The master of every slot. Replicas are asked only if the masters do not agree without them.
     pub(crate) fn owners(&mut self) -> Result<Layout> {
-        self.find(false).or_else(|error| {
+        let masters = survey_masters(&self.seeds, &self.options());
+        self.choose(&masters, false).or_else(|_| self.find(false)).or_else(|error| {
             let Some(scope) = self.scope.clone() else { return Err(error) };
             let is_owned = |live: &Layout, slot| {
                 live.masters
@@ -170,6 +173,9 @@ impl Servers {
         }
         let trusted = found.iter().filter(|one| one.member.trust == Trust::Full);
         self.members = trusted.map(|one| one.member.clone()).collect();
+        let named = masters.iter().flat_map(|master| master.report.neighbors(Trust::Full));
+        self.members
+            .extend(named.filter(|it| found.iter().all(|one| one.member.address != it.address)));
         let info = masters.first().filter(|_| !is_cluster).map(|master| &master.report.info);
         let id = |field| info.map(|info| info.get(field).to_owned()).filter(|id| !id.is_empty());
         let founder_field = FOUNDER_FIELD.replace('-', "_");

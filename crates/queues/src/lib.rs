@@ -9,6 +9,7 @@ pub mod local;
 mod measure;
 mod names;
 pub mod remote;
+mod role;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -16,4 +17,5 @@ mod tests;
 pub use detector::{Detector, QUEUES_MAX, Waiter};
 pub use measure::Reading;
 pub use names::{Library, Queue, REPLY_LIST_PATTERN, fuzz, is_reply_list, written_by};
+pub use role::{Role, is_displaced, role};
 pub use store::{Answer, Ask, Group, Key, Kind, Store};

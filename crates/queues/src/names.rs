@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::{Ask, Key};
 
-const KOMBU_BINDING: &[u8] = b"_kombu.binding.";
+pub(crate) const KOMBU_BINDING: &[u8] = b"_kombu.binding.";
 /// By default it separates the parts of a binding, and a queue from its priority.
 const KOMBU_SEPARATOR: &[u8] = b"\x06\x16";
 /// Kombu clamps a message's priority to this.
@@ -148,7 +148,7 @@ pub(crate) enum Sign<'a> {
 /// The registering keys of a library with default settings.
 pub(crate) const WELL_KNOWN: [&[u8]; 3] = [b"_kombu.binding.celery", b"rq:queues", b"queues"];
 
-fn find(text: &[u8], part: &[u8]) -> Option<usize> {
+pub(crate) fn find(text: &[u8], part: &[u8]) -> Option<usize> {
     text.windows(part.len()).position(|window| window == part)
 }
 

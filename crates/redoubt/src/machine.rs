@@ -124,7 +124,7 @@ pub fn backup_main(args: Vec<OsString>) -> ExitCode {
         log::write_in_background().unwrap_or_else(|why| log::warning(&why));
         log::raw as fn(&[u8])
     };
-    backup::main(args, open_log, |dir| {
+    let login = |dir: &std::path::Path| {
         let saved = Saved::parse(&std::fs::read(dir.join(service::file::NAME)).ok()?).ok()?;
         static HAIRPIN: std::sync::Once = std::sync::Once::new();
         if let Some(me) = saved.roster.as_ref()?.machines.get(&saved.id) {
@@ -134,6 +134,10 @@ pub fn backup_main(args: Vec<OsString>) -> ExitCode {
         }
         // The servers of a group that is moving in know only the login with which the follower was started.
         (!saved.roster.as_ref()?.has_guests).then(|| service::file::login(&saved))
+    };
+    backup::main(args, open_log, login, |link, admin, hashes| {
+        service::settings_to_copy(link, admin, hashes)
+            .map(|it| (it.users, it.directives, it.warnings))
     })
 }
 

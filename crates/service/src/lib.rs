@@ -42,6 +42,7 @@ mod roles;
 pub use acl::hash;
 pub use machine::{Service, start};
 pub use moving::files::chosen as source_file;
+pub use moving::settings_to_copy;
 pub use options::Options;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -38,6 +38,8 @@ use server::data::Masters;
 use std::sync::{Arc, Mutex};
 use stdx::MonoMs;
 
+pub use settings::settings_to_copy;
+
 /// A machine's part in all of that.
 pub(crate) struct Moving {
     options: Arc<Options>,

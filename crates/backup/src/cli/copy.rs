@@ -11,7 +11,7 @@ use topology::{Address, Login, Options, Url, locate};
 
 use super::{GroupArgs, MachineLogin};
 use crate::restore::copy::Copy;
-use crate::restore::{End, Filter, Mode};
+use crate::restore::{End, Filter, Mode, ReadSettings};
 use crate::servers::Servers;
 
 const FORMS: &str =
@@ -32,10 +32,13 @@ pub struct CopyArgs {
     /// Make the target equal to the source: also overwrite and delete keys [default: only add missing keys]
     #[arg(long)]
     replace: bool,
-    /// Put the elements of lists beside those that the target has, once
+    /// Put jobs and other elements beside those that the target has, once
     #[arg(long, value_name = "END", num_args = 0..=1, require_equals = true, default_missing_value = "auto")]
     #[arg(conflicts_with = "replace")]
     merge: Option<End>,
+    /// Also copy the users and the shared directives. The target's password stays valid
+    #[arg(long)]
+    with_settings: bool,
     /// Only this database
     #[arg(long, value_name = "N")]
     db: Option<usize>,
@@ -129,7 +132,7 @@ fn source(text: &str, tls: SourceTls) -> Result<Servers> {
 }
 
 impl CopyArgs {
-    pub fn run(self, machine_login: MachineLogin) -> Result<()> {
+    pub fn run(self, machine_login: MachineLogin, read_settings: ReadSettings) -> Result<()> {
         let copy = Copy {
             source: source(&self.source, self.tls)?,
             target: self.group.servers(self.to, machine_login)?,
@@ -139,6 +142,7 @@ impl CopyArgs {
                 pattern: self.pattern.map(OsString::into_vec),
             },
             mode: Mode::new(self.replace, self.merge),
+            read_settings: self.with_settings.then_some(read_settings),
             skips_unsupported: self.skip_unsupported,
             checks_memory: !self.skip_memory_check,
             pins_database_0: self.pin_database_0,

@@ -1,15 +1,18 @@
 //! An archive as the source of a restore: rebuilds each shard of a moment from whatever is intact.
 
-use anyhow::{Result, anyhow};
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, anyhow, ensure};
 use indicatif::ProgressBar;
 use topology::spread;
 
-use super::state::Rebuilt;
+use super::state::{Rebuilt, origin};
 use super::{Moment, present};
 use crate::archive::{Archive, FlushEvent, Index, Part, Point, Ranges};
 use crate::dataset::{Build, Dataset};
 use crate::report::{say, show_series};
 use crate::servers::{Layout, Servers, has_version};
+use crate::settings::Settings;
 use crate::store::Unavailable;
 use crate::time::{self, show};
 
@@ -109,6 +112,12 @@ pub fn rebuild(
     if let Some(newest) = index.newest().filter(|newest| *newest < present)
         && moment.time().is_none()
     {
+        let has_follower = index.writer.is_running(time::now());
+        ensure!(
+            is_flush || !(has_follower || present::is_behind(&index, source.target.as_ref())),
+            "the archive lags behind its group, and lacks any write after {0}. Let the follower catch up, or accept that with --before {0}",
+            show(newest)
+        );
         let what = if is_flush { "flush" } else { "write" };
         say!("Warning: the archive ends at {}, so it lacks any later {what}.", show(newest));
     }
@@ -140,6 +149,9 @@ pub fn rebuild(
         };
         archive.read_rotation(rotation).inspect_err(warn).ok()
     };
+    // Another group's newest point moves on like a running server. The group's own is what the group has, less any loss.
+    let is_own = source.target.as_ref().is_some_and(|it| it.identity.is_same(&index.source));
+    let time = if matches!(moment, Moment::Newest) && !is_own { 0 } else { point.time };
     let flushed_db = flush.and_then(|it| it.db);
     Ok(Rebuilt {
         time: Some(point.time),
@@ -148,7 +160,32 @@ pub fn rebuild(
         holders: point.holders,
         rotations: whole.rotations.iter().filter_map(read_rotation).collect(),
         flushed_db,
+        origin: origin(format_args!("archive {} {} {time}", index.id, index.number())),
+        is_live: false,
     })
+}
+
+/// The users at the end of the series that has the moment, if it has any. The map is empty if the target's own are newer.
+pub fn newest_users(
+    source: &Archived,
+    moment: Moment,
+    db: Option<usize>,
+) -> Result<Option<BTreeMap<Vec<u8>, Vec<u8>>>> {
+    let (whole, present) = present::wait(source, Moment::Newest)?;
+    let index = moment.series(&whole, source.series, db)?;
+    let point = index.newest_point().context("the archive has no restorable point")?;
+    if point.time < present && present::is_behind(&index, source.target.as_ref()) {
+        say!("Users:   the target keeps its own, which are newer than the archive's");
+        return Ok(Some(BTreeMap::new()));
+    }
+    // Every shard has the users.
+    let part = point.parts.iter().max_by_key(|part| part.time).context("it has no shard")?;
+    let build = Build { skips_keys: true, ..Build::default() };
+    let reader =
+        Reader { archive: &source.archive, index: &index, build, progress: ProgressBar::hidden() };
+    let Some(image) = reader.shard(part)?.extras.settings else { return Ok(None) };
+    say!("Users:   those of {}, the newest point", show(point.time));
+    Ok(Some(Settings::parse(&image)?.users))
 }
 
 fn warn_of_time(index: &Index, moment: Moment, point: &Point<'_>) {

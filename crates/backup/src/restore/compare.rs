@@ -7,6 +7,7 @@ use structures::{Entry, Hash, ValueRef};
 use super::naming::Place;
 use super::plan::show_key;
 use super::reader::{Clock, Stored};
+use super::state::Item;
 
 const SHOWN_MAX: usize = 10;
 
@@ -39,25 +40,41 @@ pub struct Horizon {
 
 impl Horizon {
     pub fn is_same(self, expected: &Entry, found: Stored) -> bool {
-        let (value, expire_at) = match found {
-            Stored::Nothing => return self.may_be_gone(expected),
-            Stored::Unsupported(_) => return false,
-            Stored::Value(value, expire_at) => (value, expire_at),
-        };
-        let has_same_ttl = match (expected.stamp(), expire_at) {
+        match found {
+            Stored::Nothing => self.may_be_gone(expected),
+            Stored::Unsupported(_) => false,
+            Stored::Value(value, at) => {
+                self.is_equal(expected, Entry::new(expected.key(), value, at))
+            }
+        }
+    }
+
+    pub fn has_ttl(self, expected: &Entry, expire_at: Option<i64>) -> bool {
+        match (expected.stamp(), expire_at) {
             (Some(one), Some(other)) => one.abs_diff(other) <= self.slack_ms.unsigned_abs(),
             (one, other) => one == other,
-        };
-        let found = Entry::new(expected.key(), value, expected.stamp());
-        has_same_ttl
+        }
+    }
+
+    /// Whatever their names are.
+    pub fn is_equal(self, expected: &Entry, found: Entry) -> bool {
+        self.has_ttl(expected, found.stamp())
             && match (expected.value(), found.value()) {
+                (ValueRef::Str(one), ValueRef::Str(other))
+                    if one.with(|one| other.with(|it| it == one)) =>
+                {
+                    true
+                }
                 (ValueRef::Hash(one), ValueRef::Hash(other)) if one.has_times() => {
                     self.lasting_fields(one) == self.lasting_fields(other)
                 }
                 (ValueRef::Json(one), ValueRef::Json(other)) => {
                     one.view().is_shown_as(other.view())
                 }
-                _ => checksum(expected) == checksum(&found),
+                _ => {
+                    let found = Entry::new(expected.key(), found.take_value(), expected.stamp());
+                    checksum(expected) == checksum(&found)
+                }
             }
     }
 
@@ -87,7 +104,7 @@ fn checksum(entry: &Entry) -> u64 {
 }
 
 /// Counts keys, and remembers the first few.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Keys {
     pub count: u64,
     shown: Vec<String>,
@@ -95,9 +112,18 @@ pub struct Keys {
 
 impl Keys {
     pub fn add(&mut self, is_cluster: bool, db: usize, stored: &[u8], remark: &str) {
+        let (place, key) = Place::of(is_cluster, db, stored);
+        self.push(place, key, remark);
+    }
+
+    /// Under its name on the target.
+    pub fn add_item(&mut self, item: &Item<'_>, remark: &str) {
+        self.push(item.place, item.name, remark);
+    }
+
+    pub fn push(&mut self, place: Place, key: &[u8], remark: &str) {
         self.count += 1;
         if self.shown.len() < SHOWN_MAX {
-            let (place, key) = Place::of(is_cluster, db, stored);
             self.shown.push(format!("  db {} {} {remark}", place.number(), show_key(key)));
         }
     }

@@ -1,29 +1,29 @@
-//! `redoubt backup copy`: a restore from a running server, after which both sides are compared with what was read.
+//! `redoubt backup copy`: a restore from a running server, during which both sides are compared with what was read.
 
-use std::collections::HashMap;
-
-use anyhow::{Context, Result, bail, ensure};
-use stdx::{counted, plural};
-use structures::Entry;
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use queues::Role;
+use stdx::counted;
+use topology::{Info, text};
 
 use super::compare::Keys;
-use super::live::Live;
+use super::live::{Changes, Live};
 use super::naming::Companion;
 use super::pipeline::Pipeline;
-use super::plan::{Plan, scan};
-use super::reader::{Clock, Stored};
-use super::state::{Filter, Item, State};
-use super::{Mode, Moment, Restore, Source, persist, progress};
-use crate::report::say;
+use super::plan::{Entries, Plan, Stage, Step};
+use super::reader::Clock;
+use super::state::{Filter, State};
+use super::users::{self, ReadSettings, Users};
+use super::write::Outcome;
+use super::{Mode, Moment, Restore, Source, persist, progress, walk};
 use crate::servers::Servers;
-
-const PAGE_KEYS: usize = 2000;
 
 pub struct Copy {
     pub source: Servers,
     pub target: Servers,
     pub filter: Filter,
     pub mode: Mode,
+    /// Given if the users and settings come along.
+    pub read_settings: Option<ReadSettings>,
     pub skips_unsupported: bool,
     pub checks_memory: bool,
     pub pins_database_0: bool,
@@ -34,48 +34,24 @@ impl Copy {
     pub fn run(mut self) -> Result<()> {
         self.check_ends()?;
         let clock = persist(&mut self.target, "target", Clock::of)?;
-        let live = Live::open(self.source, clock, self.skips_unsupported)?;
-        let mut restore = Restore {
+        let mut live = Live::open(self.source, clock, self.skips_unsupported)?;
+        if let Some(read) = self.read_settings {
+            let settings = users::of_server(&mut live.servers, &mut self.target, read);
+            live.settings = Some(settings.context("nothing was written")?);
+        }
+        let restore = Restore {
             source: Source::Server(Box::new(live)),
             moment: Moment::Newest,
             filter: self.filter,
             mode: self.mode,
-            with_settings: false,
+            settings: self.read_settings.map(|_| Users::OfTheMoment),
             drops_module_data: false,
             checks_memory: self.checks_memory,
             pins_database_0: self.pins_database_0,
             is_confirmed: self.is_confirmed,
             skipped: None,
         };
-        let (state, plan) = restore.write(&mut self.target)?;
-        let Source::Server(mut live) = restore.source else { unreachable!("it was made above") };
-        let unchecked = "the copy is written but not checked, and can be run again";
-        let changes = live.changes(&state).context(unchecked)?;
-        let (outdated, unequal) = remedies(plan.mode);
-        ensure!(
-            changes.count == 0,
-            "{} changed on the source during the copy, so the target is outdated. {outdated}\n{changes}",
-            counted(changes.count, "key has", "keys have")
-        );
-        let differences = persist(&mut self.target, "target", |pipeline| {
-            differences(pipeline, &mut live, &state, &plan)
-        });
-        let keys = differences.context(unchecked)?;
-        ensure!(
-            keys.count == 0,
-            "{} on the target. {unequal}\n{keys}",
-            counted(keys.count, "key differs", "keys differ")
-        );
-        say!("Compared: the source has not changed, and the target has its keys.");
-        if plan.mode == Mode::Skip && plan.extra > 0 {
-            say!(
-                "The target also has {} that the source lacks; --replace deletes them.",
-                plural(plan.extra, "key")
-            );
-        }
-        // The process ends, which frees millions of keys faster.
-        std::mem::forget(state);
-        Ok(())
+        restore.into_servers(self.target)
     }
 
     /// Fails at once for a wrong address or login, and if a write would reach the source.
@@ -91,68 +67,122 @@ impl Copy {
     }
 }
 
+/// The comparisons of a copy. They are made before the jobs are written, because workers then change the target at once.
+pub struct Check<'a> {
+    live: &'a mut Live,
+    changes: Option<Changes>,
+    /// What is wrong on the target, besides the plan's findings.
+    wrong: Keys,
+    evicted: Option<u64>,
+}
+
+impl<'a> Check<'a> {
+    pub fn new(live: &'a mut Live) -> Check<'a> {
+        Check { live, changes: None, wrong: Keys::default(), evicted: None }
+    }
+
+    /// Runs after [`Stage::Values`]. Returns whether the target has all data that a job may need.
+    pub fn values(
+        &mut self,
+        pipeline: &mut Pipeline,
+        state: &State,
+        plan: &Plan<'_>,
+    ) -> Result<bool> {
+        self.evicted = evicted(pipeline)?;
+        self.wrong = self.look(pipeline, state, plan, Stage::Values)?;
+        if self.changes.is_none() {
+            // As text, so that it does not pass for a failover of the target.
+            self.changes = Some(self.live.changes(state).map_err(|error| anyhow!("{error:#}"))?);
+        }
+        Ok(self.wrong.count == 0 && !self.changes.iter().any(|it| it.has_newer_values))
+    }
+
+    /// Runs after the last stage, and looks again unless the target has evicted nothing meanwhile.
+    pub fn jobs(&mut self, pipeline: &mut Pipeline, state: &State, plan: &Plan<'_>) -> Result<()> {
+        if evicted(pipeline)? != self.evicted {
+            self.wrong = self.look(pipeline, state, plan, Stage::Schedules)?;
+        }
+        Ok(())
+    }
+
+    /// Finds the keys up to a stage that were written and are gone, and under `--replace` those that the source lacks.
+    fn look(
+        &self,
+        pipeline: &mut Pipeline,
+        state: &State,
+        plan: &Plan<'_>,
+        last: Stage,
+    ) -> Result<Keys> {
+        let (mut wrong, mut found) = (Keys::default(), Entries::default());
+        let progress = progress("Comparing the target: {human_pos} keys");
+        walk::target(pipeline, state, &mut |_, db, keys| {
+            progress.inc(keys.len() as u64);
+            for key in keys {
+                match state.get(db, key) {
+                    Some(entry) => _ = found.insert(entry),
+                    None if plan.replaces() && Companion::parse(key).is_none() => {
+                        wrong.add(state.target.is_cluster, db, key, "is not on the source");
+                    }
+                    None => {}
+                }
+            }
+            Ok(())
+        })?;
+        let horizon = self.live.clocks().horizon();
+        for item in state.items().filter(|it| !found.has(it.entry) && plan.is_new(it)) {
+            let Step { item, role, stage, .. } = Step::new(state, item);
+            let is_used = role.is_shared() || role == Role::Transient;
+            if stage <= last && !is_used && !horizon.may_be_gone(item.entry) {
+                wrong.add_item(&item, "is missing");
+            }
+        }
+        Ok(wrong)
+    }
+
+    /// Fails unless the copy is complete.
+    pub fn verdict(&self, plan: &Plan<'_>, outcome: &Outcome, has_jobs: bool) -> Result<()> {
+        let (outdated, unequal) = remedies(plan.terms.mode);
+        let held = if has_jobs {
+            ""
+        } else {
+            " The queues were not copied, because jobs might lack their data."
+        };
+        if let Some(Changes { keys, .. }) = self.changes.as_ref().filter(|it| it.keys.count > 0) {
+            let count = counted(keys.count, "key has", "keys have");
+            bail!(
+                "{count} changed on the source during the copy, so the target is outdated.{held} {outdated}\n{keys}"
+            );
+        }
+        let differ = |keys: &Keys| counted(keys.count, "key differs", "keys differ");
+        let wrong = &self.wrong;
+        ensure!(wrong.count == 0, "{} on the target.{held} {OTHER_WRITER}\n{wrong}", differ(wrong));
+        let mut keys = plan.differing.clone();
+        outcome.appeared.iter().for_each(|(place, key)| keys.push(*place, key, "has appeared"));
+        ensure!(keys.count == 0, "{} on the target. {unequal}\n{keys}", differ(&keys));
+        Ok(())
+    }
+}
+
+/// `None` if a master does not tell.
+fn evicted(pipeline: &mut Pipeline) -> Result<Option<u64>> {
+    let counts = pipeline.lanes.iter_mut().map(|lane| {
+        Ok(Info::parse(&text(&lane.try_call(&[b"INFO", b"stats"])?)).number::<u64>("evicted_keys"))
+    });
+    counts.sum()
+}
+
+const OTHER_WRITER: &str = "Another client may write there, or the target may evict keys.";
+
 /// What to do if the source has changed, and if the target differs. With `--merge` the target is in use, and `--replace` would
 /// delete its new data.
 fn remedies(mode: Mode) -> (&'static str, &'static str) {
     const AGAIN: &str = "Stop all writers, and run the copy again with --replace.";
     match mode {
-        Mode::Skip => (AGAIN, "--replace makes the target equal to the source."),
-        Mode::Replace => (AGAIN, "Another client may write there, or the target may evict keys."),
+        Mode::Add | Mode::Skip => (AGAIN, "--replace makes the target equal to the source."),
+        Mode::Replace => (AGAIN, OTHER_WRITER),
         Mode::Merge(_) => (
-            "Stop all writers, and run the same command again. It adds only the jobs that it has not copied yet.",
-            "Only lists are merged, so the source's values of these keys stay behind. Everything else is copied.",
+            "Stop all writers, and run the same command again. It adds only what it has not copied yet.",
+            "A merge overwrites nothing, so the source's values stay behind. Everything else is copied.",
         ),
     }
-}
-
-/// With `--merge`, workers may take a list's jobs. Each Celery client also declares its routes anew.
-fn must_be_equal(state: &State, plan: &Plan, item: &Item<'_>) -> bool {
-    let is_route = item.key.windows(15).any(|it| it == b"_kombu.binding.");
-    !matches!(plan.mode, Mode::Merge(_)) || !(is_route || plan.merges(state, item).is_some())
-}
-
-fn differences(
-    pipeline: &mut Pipeline,
-    live: &mut Live,
-    state: &State,
-    plan: &Plan,
-) -> Result<Keys> {
-    let (mut found, is_cluster) = (Keys::default(), state.target.is_cluster);
-    let progress = progress("Comparing the target: {human_pos} keys");
-    for db in state.databases() {
-        let mut items = state.items_in(db).filter(|item| must_be_equal(state, plan, item));
-        while let page = Vec::from_iter(items.by_ref().take(PAGE_KEYS))
-            && !page.is_empty()
-        {
-            let expected: HashMap<&[u8], &Entry> =
-                page.iter().map(|it| (&*it.key, it.entry)).collect();
-            let (keys, clocks) = (Vec::from_iter(expected.keys().copied()), live.clocks());
-            live.reader.fetch(pipeline, db, &keys, &mut |key, stored| {
-                let remark =
-                    if matches!(stored, Stored::Nothing) { "is missing" } else { "differs" };
-                if !clocks.horizon().is_same(expected[key], stored) {
-                    found.add(is_cluster, db, key, remark);
-                }
-                Ok(())
-            })?;
-            progress.inc(keys.len() as u64);
-        }
-    }
-    for item in state.items().filter(|item| plan.merges(state, item).is_some()) {
-        let kind = pipeline.lane_for(item.db, &item.key)?.call(&[b"TYPE", &item.key])?;
-        if !matches!(kind.as_str(), Some("list" | "none")) {
-            found.add(is_cluster, item.db, &item.key, "is no list");
-        }
-    }
-    if plan.replaces() {
-        scan(pipeline, state, |_, db, keys| {
-            let is_extra =
-                |key: &&[u8]| state.get(db, key).is_none() && Companion::parse(key).is_none();
-            keys.into_iter()
-                .filter(is_extra)
-                .for_each(|key| found.add(is_cluster, db, key, "is not on the source"));
-            Ok(())
-        })?;
-    }
-    Ok(found)
 }

@@ -1,87 +1,62 @@
-//! `--merge` for a copy, whose source may have gained or lost jobs between two runs.
+//! Reads what `--merge` stored beside a list up to release 0.5.0, so that a merge which began then adds no job twice.
 //!
-//! Invariant: a set in the target, the *ledger*, has a digest of each element that was ever merged into a list. It changes in one
-//! transaction with the list, so no later run adds a job again, even after workers have taken it.
+//! A restore stored the number of merged elements, negative if it began at the tail, under a name with the list's checksum.
+//! A copy stored a set, under a name with zero, with a checksum and a running number for each element.
 
 use std::collections::HashMap;
 
-use anyhow::{Result, ensure};
-use resp::Value;
-use ring::digest;
-use structures::{List, ListElem};
-use topology::{items, text};
+use anyhow::Result;
+use ring::digest::{Context, SHA256, digest};
+use structures::{List, ValueRef};
+use topology::items;
 
-use super::merge::{End, fingerprint, still_queued};
-use super::naming::Companion;
-use super::pipeline::{Lane, check};
-use super::staged::PIECE_BYTES;
-use super::state::{Item, State};
+use super::digest::{Digest, key_id, of_elements};
+use super::naming::{Companion, Place};
+use super::pipeline::Pipeline;
+use super::state::State;
 
-const PIECE_JOBS: usize = 1000;
-
-/// The elements in the order of their pushes, each with its digest. Equal ones are told apart by their number.
-fn jobs(list: &List, is_head: bool) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-    let (mut rest, mut seen) = (list.range(0, list.len()), HashMap::<[u8; 12], u32>::new());
-    std::iter::from_fn(move || {
-        let job = if is_head { rest.next_back() } else { rest.next() }.map(ListElem::to_vec)?;
-        let sum = *digest::digest(&digest::SHA256, &job).as_ref().first_chunk()?;
-        let number = seen.entry(sum).and_modify(|it| *it += 1).or_default();
-        Some((job, [&sum[..], &number.to_le_bytes()].concat()))
-    })
+/// The digests of the source's elements that this key of the target counts as merged.
+pub fn read(pipeline: &mut Pipeline, state: &State, db: usize, name: &[u8]) -> Result<Vec<Digest>> {
+    let key = Companion::parse(name).map_or(name, |(_, key)| key);
+    let Some(value @ ValueRef::List(list)) = state.get(db, key).map(|it| it.value()) else {
+        return Ok(Vec::new());
+    };
+    let mut merged = Vec::new();
+    if state.is_live && Companion::id(name) == Some(0) {
+        for page in members(list).chunks(1000) {
+            let page = Vec::from_iter(page.iter().map(Vec::as_slice));
+            let known = pipeline.call(db, ("SMISMEMBER", name), &page)?;
+            merged.extend(items(&known).iter().map(|it| it.as_i64() == Some(1)));
+        }
+    } else if !state.is_live && Companion::id(name) == Some(checksum(list)) {
+        let count = pipeline.call(db, ("GET", name), &[])?.as_i64().unwrap_or(0);
+        let rank = |at| if count < 0 { list.len() - 1 - at } else { at };
+        merged.extend((0..list.len()).map(|at| (rank(at) as u64) < count.unsigned_abs()));
+    } else {
+        return Ok(Vec::new());
+    }
+    let (place, key) = Place::of(state.target.is_cluster, db, key);
+    let id = key_id(place.number(), key);
+    let elements = of_elements(id, value).0.into_iter().zip(merged);
+    let elements = elements.filter_map(|(digest, is_merged)| is_merged.then_some(digest));
+    Ok(elements.chain([Digest::itemised(id)]).collect())
 }
 
-/// Returns the number of elements that it has added; `None` if the key has another type.
-pub fn merge(
-    lane: &mut Lane,
-    state: &State,
-    item: &Item<'_>,
-    list: &List,
-    end: End,
-) -> Result<Option<u64>> {
-    let (key, kind) = (&item.key[..], text(&lane.call(&[b"TYPE", &item.key])?));
-    if kind != "list" && kind != "none" {
-        return Ok(None);
+fn checksum(list: &List) -> u64 {
+    let mut sum = Context::new(&SHA256);
+    for element in list.iter() {
+        sum.update(&(element.elem().len() as u64).to_le_bytes());
+        element.elem().with(|bytes| sum.update(bytes));
     }
-    let ledger = Companion::Merged.name(key, 0, state.target.is_cluster);
-    // Jobs may have come with a plain copy, which keeps no ledger.
-    let queued = still_queued(lane, key, list)?;
-    let expire_at = item.entry.stamp().filter(|_| kind == "none").map(|at| at.to_string());
-    let (mut rest, mut added) = (jobs(list, end == End::Head).peekable(), 0);
-    while rest.peek().is_some() {
-        let (mut piece, mut bytes) = (Vec::new(), 0);
-        while bytes < PIECE_BYTES
-            && piece.len() < PIECE_JOBS
-            && let Some(job) = rest.next()
-        {
-            bytes += job.0.len();
-            piece.push(job);
-        }
-        let with_digests = |name: &'static [u8]| {
-            Vec::from_iter([name, &ledger].into_iter().chain(piece.iter().map(|it| &it.1[..])))
-        };
-        lane.call(&[b"WATCH", &ledger])?;
-        let known = lane.call(&with_digests(b"SMISMEMBER"))?;
-        let new = piece.iter().zip(items(&known)).filter(|(_, known)| known.as_i64() == Some(0));
-        let new = new
-            .map(|(job, _)| &job.0[..])
-            .filter(|it| queued.binary_search(&fingerprint(it)).is_err());
-        let name: &[u8] = if end == End::Head { b"LPUSH" } else { b"RPUSH" };
-        let push = Vec::from_iter([name, key].into_iter().chain(new));
-        added += push.len() as u64 - 2;
-        let mut commands = vec![with_digests(b"SADD")];
-        commands.extend((push.len() > 2).then_some(push));
-        commands.extend(expire_at.iter().map(|at| vec![&b"PEXPIREAT"[..], key, at.as_bytes()]));
-        let reply = lane.transact(&Vec::from_iter(commands.iter().map(Vec::as_slice)))?;
-        ensure!(reply != Value::Null, "a flush or another copy has interfered");
-        if let Err(error) = items(&reply).iter().try_for_each(|it| check(it.clone()).map(drop)) {
-            let added =
-                piece.iter().zip(items(&known)).filter(|(_, known)| known.as_i64() == Some(0));
-            lane.call(&Vec::from_iter(
-                [&b"SREM"[..], &ledger].into_iter().chain(added.map(|(it, _)| &it.1[..])),
-            ))?;
-            return Err(error);
-        }
-        lane.pace(bytes)?;
-    }
-    Ok(Some(added))
+    sum.finish().as_ref()[..8].iter().fold(0, |id, &byte| id << 8 | u64::from(byte))
+}
+
+fn members(list: &List) -> Vec<Vec<u8>> {
+    let mut seen = HashMap::<Vec<u8>, u32>::new();
+    let member = |element: structures::ListElem<'_>| {
+        let sum = element.elem().with(|bytes| digest(&SHA256, bytes)).as_ref()[..12].to_vec();
+        let number = seen.entry(sum.clone()).and_modify(|it| *it += 1).or_default();
+        [&sum[..], &number.to_le_bytes()].concat()
+    };
+    list.iter().map(member).collect()
 }

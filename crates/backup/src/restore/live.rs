@@ -5,29 +5,47 @@
 use std::collections::HashSet;
 
 use anyhow::{Context, Result, ensure};
+use queues::Role;
 use resp::Value;
+use stdx::hash::BytesHasher;
 use stdx::plural;
-use structures::Entry;
-use topology::{items, printable, spread, text};
+use structures::{Entry, ValueRef};
+use topology::{items, printable, text};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::compare::{Clocks, Keys};
 use super::naming::Place;
 use super::pipeline::Pipeline;
-use super::plan::{address, walk};
-use super::reader::{Clock, Reader, Stored};
-use super::state::{Filter, Rebuilt, State};
-use super::{persist, progress};
+use super::plan::{Entries, Stage};
+use super::reader::{Clock, Dumped, Reader, Stored};
+use super::state::{Filter, Rebuilt, State, origin};
+use super::{persist, progress, walk};
 use crate::dataset::{Build, Dataset};
 use crate::report::say;
 use crate::servers::Servers;
+use crate::settings::Settings;
+
+const GONE: &str = "is gone";
+
+/// How the second walk differs from the first.
+#[derive(Default)]
+pub struct Changes {
+    pub keys: Keys,
+    /// The first walk may lack the data of a job whose ID it has.
+    pub has_newer_values: bool,
+}
 
 pub struct Live {
-    servers: Servers,
+    pub servers: Servers,
     is_cluster: bool,
     clock: Clock,
     /// Its expiry times are by the target's clock.
     pub reader: Reader,
     skips_unsupported: bool,
+    /// See [`fingerprint`].
+    payloads: HashSet<u64, BytesHasher>,
+    /// The users and settings to bring, and the source's changes of passwords.
+    pub settings: Option<(Settings, Vec<group::wire::Rotation>)>,
 }
 
 impl Live {
@@ -36,7 +54,15 @@ impl Live {
             let is_cluster = !pipeline.lanes[0].master.report.cluster.is_empty();
             Ok((Clock::of(pipeline)?, is_cluster))
         })?;
-        Ok(Live { servers, is_cluster, clock, reader: Reader::new(target), skips_unsupported })
+        Ok(Live {
+            servers,
+            is_cluster,
+            clock,
+            reader: Reader::new(target),
+            skips_unsupported,
+            payloads: HashSet::default(),
+            settings: None,
+        })
     }
 
     pub fn clocks(&self) -> Clocks {
@@ -48,21 +74,18 @@ impl Live {
         &mut self,
         pipeline: &mut Pipeline,
         filter: &Filter,
-        mut visit: impl FnMut(usize, &[u8], Stored, Clocks) -> Result<()>,
+        mut visit: impl FnMut(usize, &[u8], Dumped<'_>, Clocks) -> Result<()>,
     ) -> Result<()> {
         let (is_cluster, only) = (self.is_cluster, filter.db.map(|(from, _)| from));
-        let has_whole_databases = pipeline.lanes[0].master.report.info.has(spread::INFO_FIELD);
         let progress = progress("Reading the source: {human_pos} keys");
-        let is_wanted = |db| only.is_none_or(|only| only == db || (is_cluster && db == 0));
-        walk(pipeline, has_whole_databases, is_wanted, |pipeline, db, mut keys| {
+        walk::source(pipeline, only, &mut |pipeline, db, mut keys| {
             keys.retain(|stored| {
                 let (place, key) = Place::of(is_cluster, db, stored);
                 only.is_none_or(|only| only == place.number()) && filter.matches(place, key)
             });
             progress.inc(keys.len() as u64);
             let clocks = self.clocks();
-            self.reader
-                .fetch(pipeline, db, &keys, &mut |key, stored| visit(db, key, stored, clocks))
+            self.reader.fetch(pipeline, db, &keys, &mut |at, it| visit(db, keys[at], it, clocks))
         })
     }
 
@@ -70,15 +93,23 @@ impl Live {
         let (mut servers, is_cluster) = (self.servers.clone(), self.is_cluster);
         let (dataset, unsupported, mut left) = persist(&mut servers, "source", |pipeline| {
             let (mut dataset, mut unsupported) = (Dataset::new(build), Keys::default());
+            let mut payloads = HashSet::default();
             self.reader.options = dataset.decode_options();
-            self.read(pipeline, filter, |db, key, stored, _| match stored {
-                Stored::Value(value, at) => dataset.add(db, Entry::new(key, value, at)).map(drop),
-                Stored::Unsupported(kind) => {
-                    unsupported.add(is_cluster, db, key, &format!("({kind})"));
-                    Ok(())
+            self.read(pipeline, filter, |db, key, dumped, _| {
+                match dumped.decode(key)? {
+                    Stored::Value(value, at) => {
+                        if dataset.add(db, Entry::new(key, value, at))? {
+                            payloads.extend(fingerprint(db, key, &dumped));
+                        }
+                    }
+                    Stored::Unsupported(kind) => {
+                        unsupported.add(is_cluster, db, key, &format!("({kind})"))
+                    }
+                    Stored::Nothing => {}
                 }
-                Stored::Nothing => Ok(()),
+                Ok(())
             })?;
+            self.payloads = payloads;
             let left = read_libraries(pipeline, filter, &mut dataset)?;
             let indexes = search_indexes(pipeline)?;
             let masters = pipeline.lanes.iter().map(|lane| lane.master.address.to_string());
@@ -90,7 +121,12 @@ impl Live {
             "the source has {} of types that Redoubt lacks. --skip-unsupported leaves them behind:\n{unsupported}",
             plural(unsupported.count, "key")
         );
-        left.push("users, settings and cached scripts".into());
+        left.push(match self.settings {
+            Some(_) => {
+                "cached scripts, maxmemory, and the settings of persistence and replication".into()
+            }
+            None => "users, settings and cached scripts".into(),
+        });
         left.iter().for_each(|what| say!("Leave:   {what}"));
         if unsupported.count > 0 {
             say!(
@@ -104,38 +140,70 @@ impl Live {
             shards: vec![dataset],
             holders: vec![(0, vec![0])],
             flushed_db: None,
-            rotations: Vec::new(),
+            rotations: self.settings.iter().flat_map(|it| it.1.clone()).collect(),
+            // A server has no lasting name, so all copies share a record.
+            origin: origin(format_args!("copy")),
+            is_live: true,
         })
     }
 
-    /// The keys that have changed since [`Live::rebuild`], other than by expiry.
-    pub fn changes(&mut self, state: &State) -> Result<Keys> {
+    /// What has changed since [`Live::rebuild`], other than by expiry or in a library's own bookkeeping.
+    pub fn changes(&mut self, state: &State) -> Result<Changes> {
         let (mut servers, is_cluster) = (self.servers.clone(), self.is_cluster);
-        let skips_unsupported = self.skips_unsupported;
+        let (skips_unsupported, payloads) =
+            (self.skips_unsupported, std::mem::take(&mut self.payloads));
         persist(&mut servers, "source", |pipeline| {
-            let (mut changes, mut seen) = (Keys::default(), HashSet::new());
-            self.read(pipeline, &state.filter, |db, key, stored, clocks| {
-                match (state.stored(db, key), stored) {
-                    (_, Stored::Nothing) => {}
-                    (None, Stored::Unsupported(_)) if skips_unsupported => {}
-                    (None, _) => changes.add(is_cluster, db, key, "is new"),
-                    (Some(entry), stored) => {
-                        if seen.insert(address(entry)) && !clocks.horizon().is_same(entry, stored) {
-                            changes.add(is_cluster, db, key, "has changed");
+            let (mut changes, mut seen) = (Changes::default(), Entries::default());
+            let mut note = |db, key: &[u8], value: Option<ValueRef<'_>>, remark| {
+                let role = value.map_or(Role::Other, |it| state.role_of_stored(db, key, it));
+                if !matches!(role, Role::Transient | Role::Registry) {
+                    changes.keys.add(is_cluster, db, key, remark);
+                    let is_value = value.is_some_and(|it| Stage::of(it, role) == Stage::Values);
+                    changes.has_newer_values |= is_value && remark != GONE;
+                }
+            };
+            self.read(pipeline, &state.filter, |db, key, dumped, clocks| {
+                let Some(entry) = state.stored(db, key) else {
+                    match dumped.decode(key)? {
+                        Stored::Unsupported(_) if !skips_unsupported => {
+                            note(db, key, None, "is new")
                         }
+                        Stored::Value(value, _) => {
+                            note(db, key, Some(Entry::new(key, value, None).value()), "is new");
+                        }
+                        _ => {}
                     }
+                    return Ok(());
+                };
+                if dumped.payload.is_none() || !seen.insert(entry) {
+                    return Ok(());
+                }
+                let horizon = clocks.horizon();
+                let is_same =
+                    match fingerprint(db, key, &dumped).is_some_and(|it| payloads.contains(&it)) {
+                        true => horizon.has_ttl(entry, dumped.expire_at),
+                        false => horizon.is_same(entry, dumped.decode(key)?),
+                    };
+                if !is_same {
+                    note(db, key, Some(entry.value()), "has changed");
                 }
                 Ok(())
             })?;
             let horizon = self.clocks().horizon();
             for (db, entry) in state.all_stored() {
-                if !seen.contains(&address(entry)) && !horizon.may_be_gone(entry) {
-                    changes.add(is_cluster, db, entry.key(), "is gone");
+                if !seen.has(entry) && !horizon.may_be_gone(entry) {
+                    note(db, entry.key(), Some(entry.value()), GONE);
                 }
             }
             Ok(changes)
         })
     }
+}
+
+/// Spares the second walk from decoding a long payload that is the same again.
+fn fingerprint(db: usize, key: &[u8], dumped: &Dumped<'_>) -> Option<u64> {
+    let payload = dumped.payload.filter(|it| it.len() > 128 || it.first() != Some(&0))?;
+    Some(xxh3_64_with_seed(payload, super::digest::key_id(db, key)))
 }
 
 /// Adds the functions of all masters. Returns what it has to leave behind.

@@ -12,7 +12,7 @@ use persistence::rdb::begins_rdb;
 use replication::Mark;
 
 use super::Moment;
-use super::state::Rebuilt;
+use super::state::{Rebuilt, origin};
 use crate::archive::{Flush, Record};
 use crate::dataset::{Build, Dataset};
 use crate::follow::stream::{Splitter, Unit};
@@ -89,11 +89,19 @@ impl Files {
         let end = flush
             .map_or("the end of the files".into(), |it| format!("just before the {}", it.name()));
         say!("Point:   {}", until.map_or(end, show));
+        // An AOF that has grown is still the same source, if it begins with an RDB.
+        let start =
+            replay.dataset.extras.saved_at.zip(self.0.first().and_then(|it| it.metadata().ok()));
+        let start = start.map_or((0, replay.writes), |(time, file)| (time, file.len()));
+        let end = (until.unwrap_or(0), flush.map_or(0, |it| it.offset));
+        let origin = origin(format_args!("files {} {} {} {}", start.0, start.1, end.0, end.1));
         let (shards, holders) = (vec![replay.dataset], vec![(0, vec![0])]);
         Ok(Rebuilt {
             time: None,
             is_cluster: None,
             rotations: Vec::new(),
+            origin,
+            is_live: false,
             shards,
             holders,
             flushed_db: flush.and_then(|it| it.db),

@@ -5,6 +5,8 @@
 mod archived;
 mod compare;
 pub(crate) mod copy;
+mod digest;
+mod examine;
 mod file;
 mod ledger;
 mod live;
@@ -17,41 +19,46 @@ mod pipeline;
 mod plan;
 mod present;
 mod reader;
+mod record;
+mod room;
 mod staged;
 pub(crate) mod state;
+mod summary;
 mod target;
+mod users;
+mod walk;
 mod write;
 
-use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use stdx::{counted, plural};
-use structures::ValueRef;
+use stdx::plural;
 
 pub use archived::Archived;
 pub use merge::End;
 pub use moment::Moment;
 pub use state::Filter;
+pub use users::{ReadSettings, Users};
 
 use crate::dataset::Build;
 use crate::report::say;
 use crate::servers::Servers;
 use crate::settings::Settings;
+use copy::Check;
 use naming::Naming;
 use pipeline::{Interruption, Pipeline};
-use plan::{Plan, Room, show_key};
+use plan::{OTHER_DATABASE, Plan, Terms};
+use room::Room;
 use state::State;
 use target::Target;
-use write::Outcome;
+use write::{Outcome, Writer};
 
 /// How long the target may be without a master.
 const FAILOVER: Duration = Duration::from_secs(60);
 /// Passes that may be interrupted after they have written something.
 const RESTARTS_MAX: usize = 10;
-const SKIPPED_SHOWN: usize = 10;
 
 pub enum Source {
     Archive(Box<Archived>),
@@ -62,15 +69,17 @@ pub enum Source {
 /// What becomes of keys that the target has.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
+    /// They are skipped, but a queue that lacks jobs is a reason to refuse.
+    Add,
     Skip,
     Replace,
-    /// Lists are merged, and other keys skipped.
+    /// They gain the elements that they lack.
     Merge(End),
 }
 
 impl Mode {
     pub fn new(replaces: bool, merge: Option<End>) -> Mode {
-        if replaces { Mode::Replace } else { merge.map_or(Mode::Skip, Mode::Merge) }
+        if replaces { Mode::Replace } else { merge.map_or(Mode::Add, Mode::Merge) }
     }
 }
 
@@ -79,7 +88,8 @@ pub struct Restore {
     pub moment: Moment,
     pub filter: Filter,
     pub mode: Mode,
-    pub with_settings: bool,
+    /// Given if the users and directives are restored too.
+    pub settings: Option<Users>,
     pub checks_memory: bool,
     pub drops_module_data: bool,
     pub pins_database_0: bool,
@@ -105,7 +115,8 @@ impl Restore {
 
     /// Without a `naming`, databases are stored as at the source.
     fn rebuild(&mut self, naming: Option<Naming>, limits: structures::Limits) -> Result<State> {
-        let build = Build { limits, counts_pushes: self.mode == Mode::Merge(End::Auto) };
+        let counts_pushes = self.mode == Mode::Merge(End::Auto);
+        let build = Build { limits, counts_pushes, ..Build::default() };
         let db = self.filter.db.map(|(from, _)| from);
         let rebuilt = match &mut self.source {
             Source::Archive(source) => archived::rebuild(source, self.moment, db, build),
@@ -169,111 +180,183 @@ impl Restore {
     }
 
     fn settings(&self, state: &State) -> Result<Option<Settings>> {
-        if self.with_settings && state.extras.settings.is_none() {
+        let Some(users) = self.settings else { return Ok(None) };
+        if let Source::Server(live) = &self.source {
+            return Ok(live.settings.as_ref().map(|it| it.0.clone()));
+        }
+        let mut settings = state.extras.settings.as_deref().map(Settings::parse).transpose()?;
+        if let (Source::Archive(source), Users::Newest) = (&self.source, users) {
+            let newest = archived::newest_users(source, self.moment, self.filter.db.map(|it| it.0));
+            let newest = newest.context("nothing was written: cannot read the newest users. --with-old-users takes those of the restored point")?;
+            if let Some(users) = newest {
+                settings.get_or_insert_default().users = users;
+            }
+        }
+        if settings.is_none() {
             say!(
                 "Warning: the source has no users or settings. It gets them once a group with group-settings has changed any."
             );
         }
-        state
-            .extras
-            .settings
-            .as_deref()
-            .filter(|_| self.with_settings)
-            .map(Settings::parse)
-            .transpose()
+        Ok(settings)
     }
 
     pub fn into_servers(mut self, mut servers: Servers) -> Result<()> {
-        self.write(&mut servers).map(std::mem::forget)
-    }
-
-    fn write(&mut self, servers: &mut Servers) -> Result<(State, Plan)> {
-        if let Source::Archive(source) = &mut self.source {
-            source.narrow(servers, self.filter.db)?;
-        }
-        // A wrong address or login should not cost a whole replay.
-        let layout = servers.owners().context("cannot reach the target")?;
-        if let Source::Archive(source) = &mut self.source {
-            source.target = Some(layout);
-        }
         let skipped = self.skipped.as_ref().map(|path| {
             std::fs::File::create(path).with_context(|| format!("cannot create {}", path.display()))
         });
         let skipped = skipped.transpose()?;
+        let mut target = self.ask_target(&mut servers)?;
+        // It is not freed: the process ends, which frees millions of keys faster.
+        let state = &*Box::leak(self.rebuild(Some(target.naming.clone()), target.limits)?.into());
+        let settings = self.settings(state)?;
+        let mut plan = self.plan(&mut servers, state, &mut target, settings.as_ref())?;
+        summary::plan(&plan, state, settings.as_ref());
+        if !self.is_confirmed {
+            confirm()?;
+        }
+        let incomplete = match state.is_live {
+            true => "the copy is incomplete, and can be run again",
+            false => "the restore is incomplete, and can be run again",
+        };
+        let mut outcome = Outcome::default();
+        let mut write = || {
+            if let Some(settings) = &settings {
+                persist(&mut servers, "target", |it| users::set_directives(it, settings))?;
+            }
+            let verdict =
+                self.write_keys(&mut servers, (state, &target), &mut plan, &mut outcome)?;
+            settings
+                .iter()
+                .try_for_each(|it| write_users(&mut servers, state, it, plan.replaces()))?;
+            anyhow::Ok(verdict)
+        };
+        let verdict = write().context(incomplete)?;
+        summary::writes(&plan, state, &outcome, skipped)?;
+        let keeps_record = verdict?;
+        if state.is_live {
+            summary::compared(&plan);
+        }
+        if keeps_record {
+            summary::record();
+        }
+        Ok(())
+    }
+
+    /// Comes first, because a wrong address or login should not cost a whole replay.
+    fn ask_target(&mut self, servers: &mut Servers) -> Result<Target> {
+        if let Source::Archive(source) = &mut self.source {
+            source.narrow(servers, self.filter.db)?;
+        }
+        let layout = servers.owners().context("cannot reach the target")?;
+        if let Source::Archive(source) = &mut self.source {
+            source.target = Some(layout);
+        }
         let options = servers.options();
         let mut target = persist(servers, "target", |pipeline| Target::ask(pipeline, &options))?;
         if self.pins_database_0 {
             ensure!(target.naming.is_cluster, "--pin-database-0 needs a cluster as the target");
             target.naming.zero = Some(keyspace::Database::Pinned(0));
         }
-        let state = self.rebuild(Some(target.naming.clone()), target.limits)?;
-        let settings = self.settings(&state)?;
-        let number = |name: &[u8]| stdx::parse_u64(settings.as_ref()?.directives.get(name)?);
+        Ok(target)
+    }
+
+    /// The plan assumes the limits that the `settings` will give the target.
+    fn plan<'a>(
+        &self,
+        servers: &mut Servers,
+        state: &'a State,
+        target: &mut Target,
+        settings: Option<&Settings>,
+    ) -> Result<Plan<'a>> {
+        let number = |name: &[u8]| stdx::parse_u64(settings?.directives.get(name)?);
         if let Some(depth) = number(b"list-compress-depth") {
             target.limits.list_compress_depth = depth as u32;
         }
-        let room = if self.checks_memory {
-            number(b"maxmemory").map_or(Room::Configured, Room::Restored)
-        } else {
-            Room::Unchecked
+        let room = match self.checks_memory {
+            true => number(b"maxmemory").map_or(Room::Configured, Room::Restored),
+            false => Room::Unchecked,
         };
+        let clocks =
+            if let Source::Server(live) = &self.source { Some(live.clocks()) } else { None };
+        let now =
+            clocks.map_or(crate::time::now().max(state.time.unwrap_or(0)), |it| it.target.now());
+        let terms = Terms { mode: self.mode, now, room, clocks, is_resumed: false };
         let plan = persist(servers, "target", |pipeline| {
-            let now = match &self.source {
-                Source::Server(live) => live.reader.clock.now(),
-                _ => crate::time::now().max(state.time.unwrap_or(0)),
-            };
-            let plan = Plan::make(pipeline, &state, &target, (self.mode, now), room)?;
-            let masters: Vec<_> =
-                pipeline.lanes.iter().map(|lane| lane.master.address.to_string()).collect();
-            say!("Target:  {}", masters.join(", "));
+            let plan = Plan::make(pipeline, state, target, terms)?;
+            let masters = pipeline.lanes.iter().map(|lane| lane.master.address.to_string());
+            say!("Target:  {}", Vec::from_iter(masters).join(", "));
             Ok(plan)
         });
-        let plan = plan.context("nothing was written")?;
-        describe(&plan, &state, settings.as_ref(), self.is_copy());
-        if !self.is_confirmed {
-            confirm()?;
-        }
-        let (mut outcome, progress) = (Outcome::default(), key_progress());
-        progress.set_length(plan.missing + if plan.replaces() { plan.present() } else { 0 });
-        let merge = if self.is_copy() { ledger::merge } else { merge::merge };
-        let (mut restarts, run_id) = (0, u64::from_le_bytes(crate::random_bytes()));
-        let user = options.login.clone().and_then(|login| login.user).unwrap_or("default".into());
-        persist(servers, "target", |pipeline| {
-            restarts += usize::from(outcome.written > 0);
-            ensure!(restarts <= RESTARTS_MAX, "the target has failed {RESTARTS_MAX} times");
-            settings.iter().try_for_each(|it| write::directives(pipeline, it))?;
-            write::apply(pipeline, &state, &plan, (run_id, merge), &mut outcome, &progress)?;
-            let Some(settings) = &settings else { return Ok(()) };
-            let settings =
-                overlaps::limit(settings, &state.rotations, &pipeline.lanes[0].master, &options);
-            write::users(pipeline, &settings, user.as_bytes(), plan.replaces())
-        })
-        .context(match self.is_copy() {
-            true => "the copy is incomplete, and can be run again",
-            false => "the restore is incomplete, and can be run again",
-        })?;
-        drop(progress);
-        let done = if self.is_copy() { "Copied" } else { "Restored" };
-        if plan.replaces() {
-            say!("{done} {} and deleted {}.", plural(outcome.written, "key"), outcome.deleted);
-        } else {
-            say!("{done} {}.", plural(outcome.written, "key"));
-            if let Mode::Merge(_) = plan.mode {
-                say!(
-                    "Merged {} list elements. Any others are still queued, or were merged by an earlier run.",
-                    outcome.merged
-                );
-            }
-            if restarts > 0 {
-                say!("Keys that were restored before the failover count as skipped.");
-            }
-            // A copy compares those keys instead.
-            if !self.is_copy() {
-                report_skipped(&state, &plan, &outcome, skipped)?;
-            }
-        }
-        Ok((state, plan))
+        plan.context("nothing was written")
     }
+
+    /// The inner error says what has stayed behind although all writes have succeeded. Otherwise the result is whether the target
+    /// keeps a record.
+    fn write_keys<'a>(
+        &mut self,
+        servers: &mut Servers,
+        (state, target): (&'a State, &Target),
+        plan: &mut Plan<'a>,
+        outcome: &mut Outcome,
+    ) -> Result<Result<bool>> {
+        let progress = key_progress();
+        progress.set_length(
+            plan.missing + if plan.replaces() { &plan.present } else { &plan.merged }.count(),
+        );
+        let mut check =
+            if let Source::Server(live) = &mut self.source { Some(Check::new(live)) } else { None };
+        let (mut restarts, mut written_before) = (0, None);
+        let (recorder, has_jobs) = persist(servers, "target", |pipeline| {
+            if let Some(before) = written_before.replace(outcome.written) {
+                restarts += usize::from(outcome.written > before);
+                ensure!(restarts <= RESTARTS_MAX, "the target has failed {RESTARTS_MAX} times");
+                let terms = Terms { room: Room::Unchecked, is_resumed: true, ..plan.terms };
+                *plan = Plan::make(pipeline, state, target, terms)?;
+            }
+            let recorder = plan.recorder.clone();
+            let mut writer =
+                Writer { pipeline, state, plan, recorder, outcome, progress: &progress };
+            writer.values()?;
+            let has_values =
+                check.as_mut().map_or(Ok(true), |it| it.values(writer.pipeline, state, plan))?;
+            if has_values {
+                writer.jobs()?;
+                check.iter_mut().try_for_each(|it| it.jobs(writer.pipeline, state, plan))?;
+            }
+            Ok((writer.recorder, has_values))
+        })?;
+        if let Some(Err(error)) = check.map(|it| it.verdict(plan, outcome, has_jobs)) {
+            return Ok(Err(error));
+        }
+        if plan.stuck.count > 0 {
+            return Ok(Err(anyhow!(
+                "a stream takes entries only at its end, so these keep their own jobs only:\n{}\n{OTHER_DATABASE}",
+                plan.stuck
+            )));
+        }
+        if recorder.is_empty() {
+            return Ok(Ok(false));
+        }
+        persist(servers, "target", |pipeline| recorder.finish(pipeline)).map(Ok)
+    }
+}
+
+fn write_users(
+    servers: &mut Servers,
+    state: &State,
+    settings: &Settings,
+    replaces: bool,
+) -> Result<()> {
+    let options = servers.options();
+    let own = options.login.clone().and_then(|login| login.user).unwrap_or("default".into());
+    if settings.users.is_empty() {
+        return Ok(());
+    }
+    persist(servers, "target", |pipeline| {
+        let settings =
+            overlaps::limit(settings, &state.rotations, &pipeline.lanes[0].master, &options);
+        users::set_users(pipeline, &settings, own.as_bytes(), replaces)
+    })
 }
 
 /// Runs a step on the masters of the source or the target, and again on their successors if a failover interrupts it.
@@ -302,65 +385,6 @@ fn persist<T>(
     }
 }
 
-fn describe(plan: &Plan, state: &State, settings: Option<&Settings>, is_copy: bool) {
-    say!("Add:     {} that the target lacks", plural(plan.missing, "key"));
-    if plan.replaces() {
-        say!("Replace: {} that it has", plural(plan.present(), "key"));
-        let which = |verb| match is_copy {
-            true => "that the source lacks".into(),
-            false => format!("that did not exist then, or {verb} expired since"),
-        };
-        let (one, many) = (format!("key {}", which("has")), format!("keys {}", which("have")));
-        say!("Delete:  {}", counted(plan.extra, &one, &many));
-    } else {
-        say!(
-            "Skip:    {}",
-            counted(
-                plan.present() - plan.merged,
-                "key that it has; it keeps its present value",
-                "keys that it has; they keep their present values"
-            )
-        );
-    }
-    if plan.mode == Mode::Skip
-        && !is_copy
-        && state
-            .items()
-            .any(|it| matches!(it.entry.value(), ValueRef::List(_)) && plan.is_present(it.entry))
-    {
-        say!("Hint:    lists are among them; --merge puts their old elements back");
-    }
-    if plan.merged > 0 {
-        say!("Merge:   {} that it has", plural(plan.merged, "list"));
-    }
-    if let routed @ [_, ..] = &state.routed()[..] {
-        say!(
-            "Router:  clients reach the databases {routed:?} through `redoubt router` or the client port of `redoubt node`"
-        );
-    }
-    if let Some(Settings { users, directives }) = settings {
-        say!(
-            "Set:     {}, and {} had then",
-            plural(directives.len(), "directive"),
-            counted(
-                users.len(),
-                "user with the passwords that it",
-                "users with the passwords that they"
-            )
-        );
-        say!("Warning: the password that you have just used may stop working.");
-    }
-    if plan.expired > 0 {
-        say!("Omit:    {} expired since", counted(plan.expired, "key that has", "keys that have"));
-    }
-    if !state.extras.libraries.is_empty() {
-        say!("Load:    {}", plural(state.extras.libraries.len(), "function library"));
-    }
-    if !is_copy {
-        say!("The restore is not atomic, and jobs that have finished since may return.");
-    }
-}
-
 pub fn confirm() -> Result<()> {
     eprint!("Continue? [y/N] ");
     let mut answer = String::new();
@@ -370,37 +394,4 @@ pub fn confirm() -> Result<()> {
         "" => bail!("nothing was written; --yes goes ahead without asking"),
         _ => bail!("nothing was written"),
     }
-}
-
-fn report_skipped(
-    state: &State,
-    plan: &Plan,
-    outcome: &Outcome,
-    file: Option<std::fs::File>,
-) -> Result<()> {
-    let count = plan.present() - plan.merged + outcome.appeared.len() as u64;
-    if count == 0 {
-        return Ok(());
-    }
-    let all = || {
-        let present = state
-            .items()
-            .filter(|item| plan.is_present(item.entry) && plan.merges(state, item).is_none());
-        let appeared = outcome.appeared.iter().map(|(db, key)| (*db, key.into()));
-        present.map(|item| (item.db, item.key)).chain(appeared).map(|(db, stored)| {
-            let (place, key) = naming::Place::of(state.target.is_cluster, db, &stored);
-            (place.number(), key.to_vec())
-        })
-    };
-    say!("Skipped {} that the target has:", plural(count, "key"));
-    all().take(SKIPPED_SHOWN).for_each(|(db, key)| say!("  db {db} {}", show_key(&key)));
-    match file.map(BufWriter::new) {
-        Some(mut file) => {
-            all().try_for_each(|(db, key)| writeln!(file, "{db} \"{}\"", key.escape_ascii()))?;
-            file.flush()?;
-        }
-        None if count > SKIPPED_SHOWN as u64 => say!("  and more; --skipped FILE lists them all"),
-        None => {}
-    }
-    Ok(())
 }

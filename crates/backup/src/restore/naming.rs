@@ -73,12 +73,12 @@ impl Naming {
     }
 }
 
-/// A key that a restore keeps beside one of the application's. It begins with that one's name, so that ACL patterns cover it.
+/// A key that a restore keeps beside the application's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Companion {
-    /// A large value that is still arriving.
+    /// A large value that is still arriving. It begins with the name of its key, so that ACL patterns cover it.
     Staged,
-    /// How much of a list has been merged.
+    /// A part of the [record](super::record) of what has been brought.
     Merged,
 }
 
@@ -104,6 +104,12 @@ impl Companion {
         name
     }
 
+    /// The number that [`Companion::name`] was given.
+    pub fn id(name: &[u8]) -> Option<u64> {
+        let digits = name.last_chunk::<24>()?;
+        u64::from_str_radix(std::str::from_utf8(&digits[..16]).ok()?, 16).ok()
+    }
+
     /// Its kind and the application's key, if this is such a name.
     pub fn parse(name: &[u8]) -> Option<(Companion, &[u8])> {
         let start = &name[..name.len().checked_sub(24)?];
@@ -121,7 +127,7 @@ mod tests {
     fn a_companion_is_in_the_slot_of_its_key() {
         for key in ["", "jobs", "{tag}jobs", "a{}b", "a{b", "a}b"].map(str::as_bytes) {
             let name = Companion::Staged.name(key, 7, true);
-            assert_eq!(key_hash_slot(&name), key_hash_slot(key));
+            assert_eq!((key_hash_slot(&name), Companion::id(&name)), (key_hash_slot(key), Some(7)));
             assert_eq!(
                 (Companion::parse(&name), Companion::parse(key)),
                 (Some((Companion::Staged, key)), None)

@@ -1,7 +1,6 @@
 //! Sends single-key commands to the masters of a target, pipelined, and follows a cluster's redirections.
 
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -9,6 +8,8 @@ use net::Client;
 use resp::Value;
 use stdx::key_hash_slot;
 use topology::{Address, Master, Options, SLOTS, printable, text};
+
+use super::plan::show_key;
 
 const BATCH_BYTES: usize = 64 << 10;
 /// Batches that a master may have unanswered, so that neither side waits for the other.
@@ -58,8 +59,8 @@ impl std::error::Error for Refused {}
 struct Batch {
     db: usize,
     bytes: Vec<u8>,
-    /// The place of each command in `bytes`, and that of its key.
-    commands: Vec<(Range<usize>, Range<usize>)>,
+    /// The end of each command in `bytes`, and its tag.
+    commands: Vec<(usize, usize)>,
 }
 
 /// A connection to one master.
@@ -82,7 +83,7 @@ impl Lane {
     /// Fails for an error reply that a failover would end, and returns any other reply.
     fn receive(&mut self) -> Result<Value> {
         let reply = self.client.receive().map_err(|error| self.broken(error))?;
-        if TRANSIENT.iter().any(|code| reply.is_error(code)) {
+        if matches!(reply, Value::Error(_)) && TRANSIENT.iter().any(|code| reply.is_error(code)) {
             bail!(Interruption(format!("{}: {}", self.master.address, printable(&text(&reply)))));
         }
         Ok(reply)
@@ -101,22 +102,31 @@ impl Lane {
             .with_context(|| format!("{} refuses {}", self.master.address, words[0].escape_ascii()))
     }
 
-    /// Sends `count` encoded commands, and fails if any of them does.
-    pub fn call_all(&mut self, commands: &[u8], count: usize) -> Result<()> {
+    /// Sends `count` encoded commands at once. Error replies are returned as values.
+    fn replies(&mut self, commands: &[u8], count: usize) -> Result<Vec<Value>> {
         self.client.send_raw(commands).map_err(|error| self.broken(error))?;
-        let replies = (0..count).map(|_| self.receive()).collect::<Result<Vec<_>>>()?;
-        replies.into_iter().try_for_each(|reply| check(reply).map(drop))
+        (0..count).map(|_| self.receive()).collect()
     }
 
-    /// The reply of EXEC.
-    pub fn transact(&mut self, commands: &[&[&[u8]]]) -> Result<Value> {
-        self.call(&[b"MULTI"])?;
-        let queued = commands.iter().try_for_each(|words| self.call(words).map(drop));
-        match queued {
-            // After a refusal, EXEC discards the transaction.
-            Err(error) if error.is::<Refused>() => self.try_call(&[b"EXEC"]).and(Err(error)),
-            queued => queued.and_then(|()| self.call(&[b"EXEC"])),
+    /// The same for commands that are not encoded yet.
+    pub fn call_each<'a>(&mut self, commands: &[impl AsRef<[&'a [u8]]>]) -> Result<Vec<Value>> {
+        let mut bytes = Vec::new();
+        commands.iter().for_each(|words| resp::encode_command(&mut bytes, words.as_ref()));
+        self.replies(&bytes, commands.len())
+    }
+
+    /// Sends `count` encoded commands, and fails if any of them does.
+    pub fn call_all(&mut self, commands: &[u8], count: usize) -> Result<()> {
+        self.replies(commands, count)?.into_iter().try_for_each(|reply| check(reply).map(drop))
+    }
+
+    /// Runs `count` encoded commands in a transaction, and returns the reply of EXEC. If one is [`Refused`], none has run.
+    pub fn transact(&mut self, commands: &[u8], count: usize) -> Result<Value> {
+        if let Err(error) = self.call(&[b"MULTI"]) {
+            return self.try_call(&[b"UNWATCH"]).and(Err(error));
         }
+        let commands = [commands, b"*1\r\n$4\r\nEXEC\r\n"].concat();
+        self.replies(&commands, count + 1)?.into_iter().try_fold(Value::Null, |_, it| check(it))
     }
 
     /// Keeps what was sent from filling the replicas' output buffers. A replica that is stuck is waited for only once.
@@ -143,17 +153,19 @@ impl Lane {
 struct Redirected {
     db: usize,
     command: Vec<u8>,
-    key: Vec<u8>,
+    tag: usize,
     reply: Value,
 }
 
-/// Gets the key and the final reply of each command.
-pub type Answered<'a> = &'a mut dyn FnMut(&[u8], Value) -> Result<()>;
+/// Gets the tag and the final reply of each command.
+pub type Answered<'a> = &'a mut dyn FnMut(usize, Value) -> Result<()>;
 
 pub struct Pipeline {
     pub lanes: Vec<Lane>,
     /// The lane of each slot.
     owners: Vec<Option<usize>>,
+    /// One lane has them all.
+    is_single: bool,
     redirected: Vec<Redirected>,
 }
 
@@ -184,10 +196,14 @@ impl Pipeline {
                 sent: VecDeque::new(),
             });
         }
-        Ok(Pipeline { lanes, owners, redirected: Vec::new() })
+        let is_single = lanes.len() == 1 && owners.iter().all(Option::is_some);
+        Ok(Pipeline { lanes, owners, is_single, redirected: Vec::new() })
     }
 
     pub fn lane_of(&self, key: &[u8]) -> Result<usize> {
+        if self.is_single {
+            return Ok(0);
+        }
         let slot = key_hash_slot(key);
         self.owners[usize::from(slot)]
             .ok_or_else(|| anyhow!("no master of the target has slot {slot}"))
@@ -206,6 +222,7 @@ impl Pipeline {
         db: usize,
         (name, key): (&str, &[u8]),
         arguments: &[&[u8]],
+        tag: usize,
         answered: Answered<'_>,
     ) -> Result<()> {
         let at = self.lane_of(key)?;
@@ -214,13 +231,11 @@ impl Pipeline {
             self.lanes[at].select(db)?;
         }
         let batch = &mut self.lanes[at].filling;
-        let start = batch.bytes.len();
         resp::push_array_len(&mut batch.bytes, 2 + arguments.len());
         resp::push_bulk(&mut batch.bytes, name.as_bytes());
         resp::push_bulk(&mut batch.bytes, key);
-        let key_end = batch.bytes.len() - 2;
         arguments.iter().for_each(|argument| resp::push_bulk(&mut batch.bytes, argument));
-        batch.commands.push((start..batch.bytes.len(), key_end - key.len()..key_end));
+        batch.commands.push((batch.bytes.len(), tag));
         batch.db = db;
         if batch.bytes.len() >= BATCH_BYTES {
             self.flush(at, WINDOW, answered)?;
@@ -229,6 +244,18 @@ impl Pipeline {
             }
         }
         Ok(())
+    }
+
+    /// One command, while nothing else is under way. An error reply fails.
+    pub fn call(&mut self, db: usize, head: (&str, &[u8]), arguments: &[&[u8]]) -> Result<Value> {
+        let mut found = Value::Null;
+        let mut answered = |_, reply| {
+            found = reply;
+            Ok(())
+        };
+        self.send(db, head, arguments, 0, &mut answered)?;
+        self.finish(&mut answered)?;
+        check(found).with_context(|| format!("{} {} is refused", head.0, show_key(head.1)))
     }
 
     /// Sends a lane's batch, and reads replies until at most `window` batches are unanswered.
@@ -240,16 +267,22 @@ impl Pipeline {
             lane.sent.push_back(batch);
         }
         while lane.sent.len() > window
-            && let Some(Batch { db, bytes, commands }) = lane.sent.pop_front()
+            && let Some(Batch { db, mut bytes, mut commands }) = lane.sent.pop_front()
         {
-            for (command, key) in commands {
+            let mut start = 0;
+            for (end, tag) in commands.drain(..) {
                 let reply = lane.receive()?;
                 if is_redirection(&reply) {
-                    let (command, key) = (bytes[command].to_vec(), bytes[key].to_vec());
-                    self.redirected.push(Redirected { db, command, key, reply });
+                    let command = bytes[start..end].to_vec();
+                    self.redirected.push(Redirected { db, command, tag, reply });
                 } else {
-                    answered(&bytes[key], reply)?;
+                    answered(tag, reply)?;
                 }
+                start = end;
+            }
+            if bytes.len() < 2 * BATCH_BYTES {
+                bytes.clear();
+                lane.filling = Batch { db, bytes, commands };
             }
         }
         Ok(())
@@ -260,21 +293,22 @@ impl Pipeline {
         for at in 0..self.lanes.len() {
             self.flush(at, 0, answered)?;
         }
-        for Redirected { db, command, key, mut reply } in std::mem::take(&mut self.redirected) {
+        for Redirected { db, command, tag, mut reply } in std::mem::take(&mut self.redirected) {
             for _ in 0..REDIRECTS_MAX {
                 if is_redirection(&reply) {
-                    reply = self.redirect(db, &command, &key, &text(&reply))?;
+                    reply = self.redirect(db, &command, &text(&reply))?;
                 }
             }
             if is_redirection(&reply) {
                 bail!(Interruption("the masters disagree about a slot".into()));
             }
-            answered(&key, reply)?;
+            answered(tag, reply)?;
         }
         Ok(())
     }
 
-    fn redirect(&mut self, db: usize, command: &[u8], key: &[u8], order: &str) -> Result<Value> {
+    fn redirect(&mut self, db: usize, command: &[u8], order: &str) -> Result<Value> {
+        let slot = order.split(' ').nth(1).and_then(|word| word.parse().ok());
         let named = order.rsplit(' ').next().and_then(|word| word.parse::<Address>().ok());
         let is_named = |lane: &Lane| {
             let own = lane.master.report.myself();
@@ -292,8 +326,8 @@ impl Pipeline {
         lane.select(db)?;
         if order.starts_with("ASK") {
             lane.call(&[b"ASKING"])?;
-        } else {
-            self.owners[usize::from(key_hash_slot(key))] = Some(at);
+        } else if let Some(owner) = slot.and_then(|slot: usize| self.owners.get_mut(slot)) {
+            *owner = Some(at);
         }
         lane.client.send_raw(command).map_err(|error| lane.broken(error))?;
         lane.receive()
@@ -309,6 +343,6 @@ pub fn check(reply: Value) -> Result<Value> {
     }
 }
 
-fn is_redirection(reply: &Value) -> bool {
+pub fn is_redirection(reply: &Value) -> bool {
     reply.is_error("MOVED ") || reply.is_error("ASK ")
 }

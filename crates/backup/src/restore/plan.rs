@@ -1,75 +1,130 @@
-//! Compares a rebuilt moment with the target, and finds the reasons to refuse before anything is written.
+//! Compares a rebuilt moment with the target, orders the writes, and finds the reasons to refuse before anything is written.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
-use anyhow::{Context, Result, bail, ensure};
-use indicatif::HumanBytes;
+use anyhow::{Context, Result, ensure};
 use persistence::dump::dump_payload;
-use persistence::rdb::{EncodeOptions, version_for};
-use resp::Value;
-use structures::bloom::Bloom;
-use structures::{Entry, Hash, Limits, List, ValueRef};
-use topology::{Info, items, printable, text};
+use persistence::rdb::EncodeOptions;
+use queues::Role;
+use stdx::counted;
+use stdx::hash::BytesHasher;
+use structures::{Entry, TableEntry, ValueRef};
 
+use super::compare::{Clocks, Keys};
+use super::digest::{self, Digest};
+use super::examine::{Conflict, Examiner, Finding};
 use super::naming::Companion;
-use super::pipeline::{Lane, Pipeline};
+use super::pipeline::Pipeline;
+use super::record::{Lifetime, Name, Notes, Record, Recorder};
+use super::room::{Load, Room, check_room, check_values};
 use super::state::{Item, State, is_alive};
 use super::target::Target;
-use super::{End, Mode, staged};
+use super::{Mode, walk};
 
-/// A key's share of the hash table, beyond its entry; and the same for Redis and Valkey, whose entries are larger too.
-const KEY_OVERHEAD: [u64; 2] = [12, 60];
+/// So many keys are examined or written between two waits for all replies.
+pub const PAGE_KEYS: usize = 4096;
 
-pub struct Plan {
-    pub mode: Mode,
-    /// Keys that expire before this are left out.
-    now: i64,
-    /// The addresses of the entries whose keys the target has.
-    present: HashSet<usize>,
-    pub missing: u64,
-    pub expired: u64,
-    /// Keys of the target that the moment lacks.
-    pub extra: u64,
-    /// Lists that the target has, and that will be merged.
-    pub merged: u64,
-    /// Staged values that a killed restore has left.
-    pub leftovers: Vec<(usize, Vec<u8>)>,
+/// The order of the writes. A stage begins once every master has acknowledged the one before, so whoever takes a job or an ID
+/// finds all that belongs to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    /// Strings, hashes and documents.
+    Values,
+    Sets,
+    /// Sorted sets, streams and lists that hand out no work, as far as is known.
+    Indexes,
+    Queues,
+    /// The sorted sets from which workers fill the queues, or that wake them.
+    Schedules,
 }
 
-/// What a restore means for one master.
-#[derive(Default)]
-struct Load<'a> {
-    /// Keys and bytes that it lacks, and that it has.
-    missing: (u64, u64),
-    present: (u64, u64),
-    /// The smallest value of each payload version in each database.
-    samples: BTreeMap<(usize, u32, Option<&'static str>), (usize, Item<'a>)>,
-    /// The longest string, and its length.
-    longest: Option<(usize, &'a [u8])>,
-}
-
-impl<'a> Load<'a> {
-    fn add(&mut self, item: Item<'a>, bytes: usize) {
-        if let ValueRef::Str(string) = item.entry.value()
-            && self.longest.is_none_or(|(most, _)| most < string.len())
-        {
-            self.longest = Some((string.len(), item.entry.key()));
-        }
-        let module = item.entry.is_module_type().then(|| item.entry.type_name());
-        let kind = (item.db, version_for(item.entry.value()), module);
-        if self.samples.get(&kind).is_none_or(|(least, _)| bytes < *least) {
-            self.samples.insert(kind, (bytes, item));
+impl Stage {
+    pub fn of(value: ValueRef<'_>, role: Role) -> Stage {
+        match (value, role) {
+            (ValueRef::Set(_), _) => Stage::Sets,
+            (ValueRef::Zset(_), Role::Jobs | Role::Registry | Role::Transient) => Stage::Schedules,
+            (ValueRef::List(_) | ValueRef::Stream(_), Role::Jobs) => Stage::Queues,
+            (ValueRef::List(_) | ValueRef::Stream(_) | ValueRef::Zset(_), _) => Stage::Indexes,
+            _ => Stage::Values,
         }
     }
 }
 
-/// The memory that a restore may fill.
+/// One key to write.
+pub struct Step<'a> {
+    pub item: Item<'a>,
+    pub role: Role,
+    pub stage: Stage,
+    /// `None` if the whole key is new.
+    pub finding: Option<Box<Finding>>,
+}
+
+impl<'a> Step<'a> {
+    pub fn new(state: &State, item: Item<'a>) -> Step<'a> {
+        let role = state.role(&item);
+        Step { stage: Stage::of(item.entry.value(), role), item, role, finding: None }
+    }
+
+    /// Whether it is one of the ordinary values, which are too many for the plan to list.
+    pub fn is_bulk(&self) -> bool {
+        self.stage == Stage::Values && !self.role.is_shared() && self.role != Role::Counter
+    }
+}
+
+/// Entries of the source.
+#[derive(Default)]
+pub struct Entries(HashSet<u64, BytesHasher>);
+
+impl Entries {
+    /// False if it was there already.
+    pub fn insert(&mut self, entry: &Entry) -> bool {
+        self.0.insert(entry.address().addr() as u64)
+    }
+
+    pub fn has(&self, entry: &Entry) -> bool {
+        !self.0.is_empty() && self.0.contains(&(entry.address().addr() as u64))
+    }
+
+    pub fn count(&self) -> u64 {
+        self.0.len() as u64
+    }
+}
+
+/// What a plan is made for.
 #[derive(Clone, Copy)]
-pub enum Room {
-    Unchecked,
-    Configured,
-    /// The `maxmemory` that the restore itself will set.
-    Restored(u64),
+pub struct Terms {
+    pub mode: Mode,
+    /// Keys that expire before this are left out.
+    pub now: i64,
+    pub room: Room,
+    /// Those of a copy.
+    pub clocks: Option<Clocks>,
+    /// It replaces a plan that the user has accepted, and that a failover has interrupted.
+    pub is_resumed: bool,
+}
+
+pub struct Plan<'a> {
+    pub terms: Terms,
+    pub record: Record,
+    pub recorder: Recorder,
+    /// What the target has already.
+    pub notes: Notes,
+    /// By stage and database, without the [`Step::is_bulk`].
+    pub steps: Vec<Step<'a>>,
+    /// The keys that the target has, and those of them that gain elements.
+    pub present: Entries,
+    pub merged: Entries,
+    pub missing: u64,
+    pub expired: u64,
+    /// Keys of the target that the moment lacks.
+    pub extra: u64,
+    /// Keys that an earlier run has brought, and that the target no longer has.
+    pub deleted: u64,
+    /// Keys whose value stays behind in part or in full, and streams whose jobs do.
+    pub differing: Keys,
+    pub stuck: Keys,
+    /// Staged values that a killed restore has left.
+    pub leftovers: Vec<Name>,
 }
 
 pub fn payload(value: ValueRef<'_>) -> Vec<u8> {
@@ -81,247 +136,239 @@ pub fn show_key(key: &[u8]) -> String {
     format!("\"{}{more}\"", key[..key.len().min(100)].escape_ascii())
 }
 
-pub fn address(entry: &Entry) -> usize {
-    std::ptr::from_ref(entry).addr()
-}
-
-/// Visits the keys of the target that the filter covers, a page at a time. A key may come twice.
-pub fn scan(
-    pipeline: &mut Pipeline,
-    state: &State,
-    mut visit: impl FnMut(&mut Pipeline, usize, Vec<&[u8]>) -> Result<()>,
-) -> Result<()> {
-    let is_wanted = |db| {
-        state.filter.db.is_none_or(|(_, into)| into == db || (state.target.is_cluster && db == 0))
-    };
-    walk(pipeline, state.target.spread.is_some(), is_wanted, |pipeline, db, mut keys| {
-        keys.retain(|key| state.covers(db, key));
-        visit(pipeline, db, keys)
-    })
-}
-
-/// The same for all stored names in the real databases that are wanted.
-pub fn walk(
-    pipeline: &mut Pipeline,
-    has_whole_databases: bool,
-    is_wanted: impl Fn(usize) -> bool,
-    mut visit: impl FnMut(&mut Pipeline, usize, Vec<&[u8]>) -> Result<()>,
-) -> Result<()> {
-    for at in 0..pipeline.lanes.len() {
-        if has_whole_databases {
-            pipeline.lanes[at].call(&topology::spread::WALK_EVERYTHING.map(str::as_bytes))?;
-        }
-        let keyspace = Info::parse(&text(&pipeline.lanes[at].call(&[b"INFO", b"keyspace"])?));
-        let all = keyspace.0.0.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok());
-        for db in all.filter(|db| is_wanted(*db)) {
-            let mut cursor = b"0".to_vec();
-            loop {
-                pipeline.lanes[at].select(db)?;
-                let reply = pipeline.lanes[at].call(&[b"SCAN", &cursor, b"COUNT", b"2000"])?;
-                let [next, keys] = items(&reply) else { bail!("the reply to SCAN is malformed") };
-                visit(pipeline, db, items(keys).iter().filter_map(Value::as_bytes).collect())?;
-                cursor = next.as_bytes().context("the reply to SCAN is malformed")?.to_vec();
-                if cursor == b"0" {
-                    break;
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-impl Plan {
-    /// Keys that expire before `now` are left out. `room` says which limit the memory is checked against.
+impl<'a> Plan<'a> {
     pub fn make(
         pipeline: &mut Pipeline,
-        state: &State,
+        state: &'a State,
         target: &Target,
-        (mode, now): (Mode, i64),
-        room: Room,
-    ) -> Result<Plan> {
-        let mut plan = Plan {
-            mode,
-            now,
-            present: HashSet::new(),
-            missing: 0,
-            expired: 0,
-            extra: 0,
-            merged: 0,
-            leftovers: Vec::new(),
-        };
-        scan(pipeline, state, |_, db, keys| {
+        terms: Terms,
+    ) -> Result<Plan<'a>> {
+        let mut plan = Plan::of_target(pipeline, state, terms)?;
+        let mut loads = Vec::from_iter(pipeline.lanes.iter().map(|_| Load::default()));
+        let has_known = plan.add_new(pipeline, state, target, &mut loads)?;
+        if has_known {
+            plan.add_known(pipeline, state, target, &mut loads)?;
+        }
+        plan.steps.sort_by_key(|step| (step.stage, step.item.db));
+        plan.missing = loads.iter().map(|load| load.missing.0).sum();
+        plan.check(pipeline, state, &mut loads)?;
+        Ok(plan)
+    }
+
+    /// Finds what the target has.
+    fn of_target(pipeline: &mut Pipeline, state: &State, terms: Terms) -> Result<Plan<'a>> {
+        let (mut present, mut extra) = (Entries::default(), 0);
+        let (mut leftovers, mut records) = (Vec::new(), Vec::new());
+        walk::target(pipeline, state, &mut |_, db, keys| {
             for key in keys {
-                match (plan.wanted(state, db, key), Companion::parse(key)) {
-                    (Some(entry), _) => _ = plan.present.insert(address(entry)),
-                    (None, Some((Companion::Staged, _))) => plan.leftovers.push((db, key.into())),
-                    (None, _) => plan.extra += 1,
+                let entry = state.get(db, key).filter(|entry| is_alive(entry, terms.now));
+                match (entry, Companion::parse(key)) {
+                    (Some(entry), _) => _ = present.insert(entry),
+                    (None, Some((Companion::Staged, _))) => leftovers.push((db, key.into())),
+                    (None, Some((Companion::Merged, _))) if terms.mode != Mode::Replace => {
+                        records.extend(state.goes_to(db, key).then(|| (db, key.into())));
+                    }
+                    (None, _) => extra += u64::from(state.covers(db, key)),
                 }
             }
             Ok(())
         })?;
-        let mut loads: Vec<Load<'_>> = pipeline.lanes.iter().map(|_| Load::default()).collect();
+        Ok(Plan {
+            terms,
+            record: Record::load(pipeline, state, records)?,
+            recorder: Recorder::default(),
+            notes: Notes::default(),
+            steps: Vec::new(),
+            present,
+            merged: Entries::default(),
+            missing: 0,
+            expired: 0,
+            extra,
+            deleted: 0,
+            differing: Keys::default(),
+            stuck: Keys::default(),
+            leftovers,
+        })
+    }
+
+    /// Plans the keys that are written whole, and chooses what is recorded. Returns whether there are other keys.
+    fn add_new(
+        &mut self,
+        pipeline: &Pipeline,
+        state: &'a State,
+        target: &Target,
+        loads: &mut [Load<'a>],
+    ) -> Result<bool> {
+        let (mut has_known, mut has_jobs, mut has_library) = (false, false, false);
         for item in state.items() {
-            let (entry, is_present) = (item.entry, plan.is_present(item.entry));
-            if !plan.is_alive(entry) {
-                plan.expired += 1;
+            if !self.is_alive(item.entry) {
+                self.expired += 1;
                 continue;
             }
-            let (load, bytes) = (&mut loads[pipeline.lane_of(&item.key)?], target.bytes(entry));
-            let count = if is_present { &mut load.present } else { &mut load.missing };
-            *count = (count.0 + 1, count.1 + bytes as u64);
-            if is_present && let Some((list, _)) = plan.merges(state, &item) {
-                plan.merged += 1;
-                let done =
-                    super::merge::done(pipeline.lane_for(item.db, &item.key)?, state, &item, list)?;
-                load.missing.1 += (bytes as f64 * (1.0 - done as f64 / list.len() as f64)) as u64;
-            } else if plan.replaces() || !is_present {
-                load.add(item, bytes);
+            let step = Step::new(state, item);
+            has_jobs |= step.role.is_shared();
+            has_library |= step.role.shows_library(step.item.name, step.item.entry.value());
+            if !self.is_new(&step.item) {
+                has_known = true;
+                // A counter is raised even so.
+                self.steps.extend((step.role == Role::Counter).then_some(step));
+                continue;
+            }
+            let load = &mut loads[pipeline.lane_of(&step.item.key)?];
+            load.add(&step.item, target.bytes(step.item.entry), self.present.has(step.item.entry));
+            if !step.is_bulk() {
+                self.steps.push(step);
             }
         }
-        for (db, key) in &plan.leftovers {
+        let is_merge = matches!(self.terms.mode, Mode::Merge(_));
+        let lifetime = match () {
+            () if self.replaces() => None,
+            () if is_merge || self.record.is_kept || (has_jobs && has_library) => {
+                Some(Lifetime::Kept)
+            }
+            () => has_jobs.then_some(Lifetime::Temporary),
+        };
+        self.recorder = Recorder::new(&self.record, lifetime, is_merge);
+        Ok(has_known)
+    }
+
+    /// Plans the keys that the target has, or has had.
+    fn add_known(
+        &mut self,
+        pipeline: &mut Pipeline,
+        state: &'a State,
+        target: &Target,
+        loads: &mut [Load<'a>],
+    ) -> Result<()> {
+        let (mut refilled, mut displaced) = (Keys::default(), Keys::default());
+        for db in state.databases() {
+            let mut items = state.items_in(db);
+            loop {
+                let known = items.by_ref().filter(|it| self.is_alive(it.entry) && !self.is_new(it));
+                let flagged =
+                    known.map(|it| (self.present.has(it.entry), it)).map(|(has, it)| (it, has));
+                let page = Vec::from_iter(flagged.take(PAGE_KEYS));
+                if page.is_empty() {
+                    break;
+                }
+                let findings = self.examiner(state, self.terms.is_resumed).all(pipeline, &page)?;
+                for ((item, is_present), mut finding) in page.into_iter().zip(findings) {
+                    let notes = std::mem::take(&mut finding.notes);
+                    if self.recorder.lifetime.is_some() {
+                        self.notes.of(pipeline, &item)?.extend(notes);
+                    }
+                    let lacks = |count: usize| format!("lacks {}", stdx::plural(count, "element"));
+                    match finding.conflict {
+                        Some(Conflict::Refilled(count)) => refilled.add_item(&item, &lacks(count)),
+                        Some(Conflict::Displaced) => displaced.add_item(&item, "is taken"),
+                        Some(Conflict::Stuck(count)) => self.stuck.add_item(&item, &lacks(count)),
+                        Some(Conflict::Differs) => self.differing.add_item(&item, "differs"),
+                        None => {}
+                    }
+                    if finding.wanted.is_empty() {
+                        self.deleted += u64::from(!is_present);
+                        continue;
+                    }
+                    let share = finding.wanted.iter().filter(|it| **it).count();
+                    let load = &mut loads[pipeline.lane_of(&item.key)?];
+                    load.missing.1 +=
+                        (target.bytes(item.entry) / finding.wanted.len() * share) as u64;
+                    load.missing.0 += u64::from(!is_present);
+                    if is_present {
+                        self.merged.insert(item.entry);
+                    }
+                    self.steps
+                        .push(Step { finding: Some(finding.into()), ..Step::new(state, item) });
+                }
+            }
+        }
+        refuse_lost_jobs(state, &refilled, &displaced)
+    }
+
+    fn check(
+        &mut self,
+        pipeline: &mut Pipeline,
+        state: &State,
+        loads: &mut [Load<'_>],
+    ) -> Result<()> {
+        for (db, key) in &self.leftovers {
             let bytes =
                 pipeline.lane_for(*db, key)?.try_call(&[b"MEMORY", b"USAGE", key])?.as_i64();
             let missing = &mut loads[pipeline.lane_of(key)?].missing;
             missing.1 = missing.1.saturating_sub(bytes.unwrap_or(0) as u64);
         }
-        plan.missing = loads.iter().map(|load| load.missing.0).sum();
-        for (lane, load) in pipeline.lanes.iter_mut().zip(&loads) {
-            check_room(lane, load, room, plan.replaces() && state.filter.is_everything())?;
-            load.longest.map_or(Ok(()), |(bytes, key)| check_size(lane, key, bytes))?;
+        let mut digests = Vec::from_iter(loads.iter().map(|load| load.missing.0));
+        for step in self.steps.iter().filter(|it| self.recorder.itemises(&it.item, it.role)) {
+            digests[pipeline.lane_of(&step.item.key)?] += match &step.finding {
+                Some(finding) => finding.wanted.iter().filter(|it| **it).count() as u64,
+                None => digest::count(step.item.entry.value()),
+            };
+        }
+        let replaces_all = self.replaces() && state.filter.is_everything();
+        let is_merge = matches!(self.terms.mode, Mode::Merge(_));
+        for ((lane, load), digests) in pipeline.lanes.iter_mut().zip(&*loads).zip(digests) {
+            let mut check = |more| check_room(lane, load, more, self.terms.room, replaces_all);
+            let record_bytes = digests * Digest::BYTES as u64;
+            // Only a merge cannot do without the record.
+            if self.recorder.lifetime.is_some() && !is_merge && check(record_bytes).is_err() {
+                self.recorder.lifetime = None;
+            }
+            check(if is_merge { record_bytes } else { 0 })?;
             check_values(lane, load)?;
             if !state.extras.libraries.is_empty() {
                 lane.call(&[b"FUNCTION", b"LIST"])
                     .context("the archive has functions; --match '*' leaves them out")?;
             }
         }
-        Ok(plan)
+        if is_merge
+            && let Some(name) =
+                state.items().next().and_then(|it| self.recorder.name_beside(state, &it))
+        {
+            // No member is empty.
+            pipeline
+                .call(name.0, ("SREM", &name.1), &[b""])
+                .context("a merge needs to write its record")?;
+        }
+        Ok(())
+    }
+
+    pub fn examiner<'b>(&'b self, state: &'b State, merges_jobs: bool) -> Examiner<'b> {
+        let Terms { mode, clocks, .. } = self.terms;
+        Examiner { state, record: &self.record.digests, mode, merges_jobs, clocks }
     }
 
     pub fn replaces(&self) -> bool {
-        self.mode == Mode::Replace
+        self.terms.mode == Mode::Replace
     }
 
-    /// The list and its end, if this key is to be merged. After a FLUSHDB, the queues of other databases have lost nothing.
-    pub fn merges<'a>(&self, state: &State, item: &Item<'a>) -> Option<(&'a List, End)> {
-        let (Mode::Merge(end), ValueRef::List(list)) = (self.mode, item.entry.value()) else {
-            return None;
-        };
-        state.flushed_db.is_none_or(|db| db as usize == item.source.number()).then_some((list, end))
-    }
-
-    /// The entry that the target should have under this key.
-    pub fn wanted<'a>(&self, state: &'a State, db: usize, key: &[u8]) -> Option<&'a Entry> {
-        state.get(db, key).filter(|entry| self.is_alive(entry))
+    /// Whether the key is written whole, unless it has expired.
+    pub fn is_new(&self, item: &Item<'_>) -> bool {
+        self.replaces() || !(self.present.has(item.entry) || self.record.knows(item))
     }
 
     pub fn is_alive(&self, entry: &Entry) -> bool {
-        is_alive(entry, self.now)
-    }
-
-    pub fn is_present(&self, entry: &Entry) -> bool {
-        !self.present.is_empty() && self.present.contains(&address(entry))
-    }
-
-    pub fn present(&self) -> u64 {
-        self.present.len() as u64
+        is_alive(entry, self.terms.now)
     }
 }
 
-/// A master that evicts would make room by deleting other keys, so it is refused too.
-fn check_room(lane: &mut Lane, load: &Load<'_>, room: Room, replaces_all: bool) -> Result<()> {
-    let memory = Info::parse(&text(&lane.call(&[b"INFO", b"memory"])?));
-    let bytes = |field| memory.number::<u64>(field).unwrap_or(0);
-    let maxmemory = match room {
-        Room::Unchecked => return Ok(()),
-        Room::Configured => bytes("maxmemory"),
-        Room::Restored(limit) => limit,
-    };
-    let is_redoubt = lane.master.report.info.has("redoubt_version");
-    let overhead = KEY_OVERHEAD[usize::from(!is_redoubt)];
-    let size = |(keys, bytes): (u64, u64)| bytes + keys * overhead;
-    let (mut needed, mut used) = (size(load.missing), bytes("used_memory"));
-    used = used.saturating_sub(bytes("mem_not_counted_for_evict"));
-    if is_redoubt {
-        // The backlog gives way to data, down to a tenth of the limit.
-        used = used.saturating_sub(bytes("mem_replication_backlog").saturating_sub(maxmemory / 10));
-    }
-    if replaces_all {
-        needed += size(load.present);
-        used = used.saturating_sub(bytes("used_memory_dataset") + load.present.0 * overhead);
-    }
-    let (name, limit) = match maxmemory {
-        0 => ("the machine's memory", bytes("total_system_memory")),
-        limit => ("maxmemory", limit),
+fn refuse_lost_jobs(state: &State, refilled: &Keys, displaced: &Keys) -> Result<()> {
+    ensure!(
+        displaced.count == 0,
+        "BullMQ has given {} to another job on the target:\n{displaced}\n{OTHER_DATABASE}",
+        counted(displaced.count, "ID of a waiting job", "IDs of waiting jobs")
+    );
+    let otherwise = match state.is_live {
+        true => "--replace makes the target equal to the source",
+        false => "--no-merge restores only the other keys",
     };
     ensure!(
-        needed == 0 || limit == 0 || used + needed <= limit,
-        "{} has no room: the restore needs about {}, and {} of {name} ({}) is free. That is an estimate, which --skip-memory-check overrides",
-        lane.master.address,
-        HumanBytes(needed),
-        HumanBytes(limit.saturating_sub(used)),
-        HumanBytes(limit),
+        refilled.count == 0,
+        "the target has {} already, without some of the jobs:\n{refilled}\n--merge adds those jobs, and {otherwise}.",
+        counted(refilled.count, "queue or list", "queues or lists")
     );
     Ok(())
 }
 
-/// A value's payload, or for a large one that of a small value with the same features.
-fn sample(entry: &Entry) -> Vec<u8> {
-    match entry.value() {
-        ValueRef::Json(_) => payload(ValueRef::Json(&json::Value::from(true).into())),
-        value if !staged::is_large(entry) => payload(value),
-        ValueRef::Bloom(_) => {
-            let small =
-                Bloom::new(Default::default(), &mut |_| true).expect("the default filter is valid");
-            payload(ValueRef::Bloom(&small))
-        }
-        ValueRef::Stream(stream) => payload(ValueRef::Stream(&staged::groups_of(stream))),
-        value => {
-            let mut small = Hash::new();
-            small.set(b"field", b"", &Limits::default());
-            if matches!(value, ValueRef::Hash(hash) if hash.has_times()) {
-                small.set_time(b"field", Some(structures::FIELD_TIME_MAX));
-            }
-            payload(ValueRef::Hash(&small))
-        }
-    }
-}
-
-/// Has the master decode samples. Their expiry time has passed, so it stores nothing.
-fn check_values(lane: &mut Lane, load: &Load<'_>) -> Result<()> {
-    for (_, Item { db, key, entry, .. }) in load.samples.values() {
-        lane.select(*db).with_context(|| {
-            format!("the archive has keys in database {db}; --db and --into-db restore one database into another")
-        })?;
-        let reply = lane.try_call(&[b"RESTORE", key, b"1", &sample(entry), b"ABSTTL"])?;
-        // A target that is over its limit may have room once `--replace` has deleted keys.
-        let is_harmless =
-            ["BUSYKEY", "OOM", "ASK ", "MOVED "].iter().any(|code| reply.is_error(code));
-        if matches!(reply, Value::Error(_)) && !is_harmless {
-            let (address, key) = (&lane.master.address, show_key(key));
-            bail!(
-                "{address} cannot take the {} {key}: {}",
-                entry.type_name(),
-                printable(&text(&reply))
-            );
-        }
-    }
-    Ok(())
-}
-
-/// Whether the master takes an argument of this size.
-pub fn check_size(lane: &mut Lane, key: &[u8], bytes: usize) -> Result<()> {
-    // Neither limit can be set lower.
-    if bytes <= 1 << 20 {
-        return Ok(());
-    }
-    for directive in ["proto-max-bulk-len", "client-query-buffer-limit"] {
-        let reply = lane.try_call(&[b"CONFIG", b"GET", directive.as_bytes()])?;
-        let limit = items(&reply).get(1).and_then(Value::as_i64).unwrap_or(512 << 20);
-        let (address, key) = (&lane.master.address, show_key(key));
-        ensure!(
-            bytes as i64 <= limit,
-            "the key {key} has {bytes} bytes; raise {directive} on {address} above that"
-        );
-    }
-    Ok(())
-}
+/// The remedy for jobs that cannot be merged.
+pub const OTHER_DATABASE: &str =
+    "Bring these jobs into an unused database with --db and --into-db, and run a worker there.";

@@ -57,6 +57,18 @@ pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
     Ok((index, present))
 }
 
+/// Whether the target is the group of this series, and has gone on beyond its end. A server that only has the same address has not.
+pub fn is_behind(index: &Index, target: Option<&Layout>) -> bool {
+    let Some(own) = target.filter(|target| target.identity.is_same(&index.source)) else {
+        return false;
+    };
+    own.masters.iter().map(|it| &it.report.info).any(|info| {
+        let ids = [info.get("master_replid"), info.get("master_replid2")];
+        let continues = index.chains.iter().any(|chain| ids.contains(&&*chain.position.replid));
+        is_ahead(info, index) && (continues || own.identity.is_durable())
+    })
+}
+
 /// An end in the future comes from a clock that is wrong or has just been corrected, and shows nothing. The target's offsets decide then.
 fn has_reached(index: &Index, wanted: i64, now: i64, is_behind_target: bool) -> bool {
     index.ends_within(wanted..=now + CLOCKS_AGREE_MS)

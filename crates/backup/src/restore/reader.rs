@@ -1,6 +1,5 @@
 //! Reads keys from running servers with DUMP and PTTL, which any of them allows.
 
-use std::collections::HashMap;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
@@ -31,6 +30,11 @@ impl Clock {
         // Redis tells its time since 6.2.
         let base_ms = info.int("server_time_usec").map_or_else(crate::time::now, |us| us / 1000);
         Ok(Clock { base_ms, read_at: Instant::now() })
+    }
+
+    /// This machine's.
+    pub fn local() -> Clock {
+        Clock { base_ms: crate::time::now(), read_at: Instant::now() }
     }
 
     pub fn now(self) -> i64 {
@@ -65,26 +69,25 @@ impl Reader {
         SLACK_MS + self.delay_ms
     }
 
-    /// Passes each key to `visit`, in any order.
+    /// Passes each key's position and value to `visit`, in any order.
     pub fn fetch(
         &mut self,
         pipeline: &mut Pipeline,
         db: usize,
-        mut keys: &[&[u8]],
-        visit: &mut dyn FnMut(&[u8], Stored) -> Result<()>,
+        keys: &[&[u8]],
+        visit: &mut dyn FnMut(usize, Dumped<'_>) -> Result<()>,
     ) -> Result<()> {
-        while let Some(round) = keys.split_off(..self.round_keys.min(keys.len()))
-            && !round.is_empty()
-        {
+        let mut done = 0;
+        while let round @ [_, ..] = &keys[done..keys.len().min(done + self.round_keys)] {
             let (times, mut bytes) = (self.expiry_times(pipeline, db, round)?, 0);
-            ask(pipeline, db, "DUMP", round, &mut |key, reply| {
-                let Some(payload) = reply.as_bytes() else { return visit(key, Stored::Nothing) };
-                bytes += payload.len();
-                let stored = self.decode(payload, times.get(key).copied());
-                visit(key, stored.with_context(|| format!("cannot read {}", show_key(key)))?)
+            ask(pipeline, db, "DUMP", round, &mut |at, reply| {
+                let (payload, options) = (reply.as_bytes(), &self.options);
+                bytes += payload.map_or(0, <[u8]>::len);
+                visit(done + at, Dumped { payload, expire_at: times[at], options })
             })?;
             let fitting = ROUND_BYTES / (bytes / round.len()).max(1);
             self.round_keys = fitting.clamp(1, (2 * self.round_keys).min(ROUND_KEYS_MAX));
+            done += round.len();
         }
         Ok(())
     }
@@ -94,31 +97,46 @@ impl Reader {
         pipeline: &mut Pipeline,
         db: usize,
         keys: &[&[u8]],
-    ) -> Result<HashMap<Vec<u8>, i64>> {
-        let (sent, mut times) = (self.clock.now(), HashMap::new());
-        ask(pipeline, db, "PTTL", keys, &mut |key, reply| {
+    ) -> Result<Vec<Option<i64>>> {
+        let (sent, mut times) = (self.clock.now(), vec![None; keys.len()]);
+        ask(pipeline, db, "PTTL", keys, &mut |at, reply| {
             let ttl = reply.as_i64().context("the reply to PTTL is malformed")?;
-            times.extend((ttl >= 0).then(|| (key.to_vec(), sent.saturating_add(ttl))));
+            times[at] = (ttl >= 0).then(|| sent.saturating_add(ttl));
             Ok(())
         })?;
         self.delay_ms = self.delay_ms.max(self.clock.now() - sent);
         Ok(times)
     }
+}
 
-    fn decode(&self, payload: &[u8], expire_at: Option<i64>) -> Result<Stored> {
-        Ok(match restore_payload(payload, &self.options) {
-            Ok(value) => Stored::Value(value, expire_at),
+/// A server's answers about a key.
+pub struct Dumped<'a> {
+    pub payload: Option<&'a [u8]>,
+    /// By the reader's clock.
+    pub expire_at: Option<i64>,
+    options: &'a DecodeOptions,
+}
+
+impl Dumped<'_> {
+    pub fn decode(&self, key: &[u8]) -> Result<Stored> {
+        let Some(payload) = self.payload else { return Ok(Stored::Nothing) };
+        let why = match restore_payload(payload, self.options) {
+            Ok(value) => return Ok(Stored::Value(value, self.expire_at)),
             // A hash whose fields have all expired.
-            Err(RestoreError::BadData(None)) => Stored::Nothing,
+            Err(RestoreError::BadData(None)) => return Ok(Stored::Nothing),
             Err(RestoreError::BadData(Some(error))) => match error.kind() {
-                RdbErrorKind::ModuleType { name, .. } => Stored::Unsupported(name.clone()),
-                RdbErrorKind::UnsupportedType { code } => Stored::Unsupported(
-                    persistence::rdb::type_name(*code).unwrap_or("unknown").into(),
-                ),
-                _ => bail!("{error}"),
+                RdbErrorKind::ModuleType { name, .. } => {
+                    return Ok(Stored::Unsupported(name.clone()));
+                }
+                RdbErrorKind::UnsupportedType { code } => {
+                    let name = persistence::rdb::type_name(*code).unwrap_or("unknown");
+                    return Ok(Stored::Unsupported(name.into()));
+                }
+                _ => error.to_string(),
             },
-            Err(_) => bail!("its DUMP payload has a format that this release does not know"),
-        })
+            Err(_) => "its DUMP payload has a format that this release does not know".into(),
+        };
+        bail!("cannot read {}: {why}", show_key(key))
     }
 }
 
@@ -128,11 +146,13 @@ fn ask(
     db: usize,
     name: &str,
     keys: &[&[u8]],
-    take: &mut dyn FnMut(&[u8], Value) -> Result<()>,
+    take: &mut dyn FnMut(usize, Value) -> Result<()>,
 ) -> Result<()> {
-    let mut answered = |key: &[u8], reply: Value| {
-        take(key, check(reply).with_context(|| format!("{name} {} is refused", show_key(key)))?)
+    let mut answered = |at: usize, reply: Value| {
+        take(at, check(reply).with_context(|| format!("{name} {} is refused", show_key(keys[at])))?)
     };
-    keys.iter().try_for_each(|key| pipeline.send(db, (name, key), &[], &mut answered))?;
+    for (at, key) in keys.iter().enumerate() {
+        pipeline.send(db, (name, key), &[], at, &mut answered)?;
+    }
     pipeline.finish(&mut answered)
 }

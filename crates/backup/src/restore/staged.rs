@@ -10,8 +10,10 @@ use stdx::Draft;
 use structures::{Entry, Stream, UNKNOWN_READ, ValueRef};
 use topology::items;
 
+use super::digest;
 use super::pipeline::{Lane, Refused, check};
 use super::plan::{payload, show_key};
+use super::record::{Name, Recorder, chunk};
 use super::state::{Item, is_alive};
 use super::target::plain_bytes;
 use crate::dataset::STREAM_LIMITS;
@@ -25,29 +27,35 @@ const TTL_MS: &[u8] = b"600000";
 /// The target's clock may be this far ahead.
 const SKEW_MS: i64 = 60_000;
 
+/// About the bytes that a value takes in commands.
+pub fn plain_size(entry: &Entry) -> usize {
+    if let ValueRef::List(list) = entry.value() { plain_bytes(list) } else { entry.mem_usage() }
+}
+
 pub fn is_large(entry: &Entry) -> bool {
     match entry.value() {
         ValueRef::Str(string) => string.len() > 8 * LARGE_BYTES,
-        ValueRef::List(list) => plain_bytes(list) > LARGE_BYTES,
         // Its size is limited, and only a whole text could be checked.
         ValueRef::Json(_) => false,
-        _ => entry.mem_usage() > LARGE_BYTES,
+        _ => plain_size(entry) > LARGE_BYTES,
     }
 }
 
 /// Returns whether the key was written, rather than found to exist. `None` if the target refuses a step, as it does for a user
-/// without the rights, in a slot that is moving, or without the memory for both the old value and the new.
+/// without the rights, in a slot that is moving, or without the memory for both the old value and the new. With a `record`,
+/// the key enters that in the transaction in which it appears.
 pub fn send(
     lane: &mut Lane,
     item: &Item<'_>,
     staged: &[u8],
     replaces: bool,
+    record: Option<(&mut Recorder, &Name)>,
 ) -> Result<Option<bool>> {
-    let mut attempt = || {
+    let attempt = || {
         lane.call(&[b"UNLINK", staged])?;
         let mut pieces = Pieces { lane, staged, bytes: Vec::new(), count: 0 };
         pieces.fill(item.entry.value())?;
-        publish(lane, item, staged, replaces)
+        publish(lane, item, staged, replaces, record)
     };
     match attempt() {
         Err(error) if error.is::<Refused>() => {
@@ -59,7 +67,13 @@ pub fn send(
     }
 }
 
-fn publish(lane: &mut Lane, item: &Item<'_>, staged: &[u8], replaces: bool) -> Result<bool> {
+fn publish(
+    lane: &mut Lane,
+    item: &Item<'_>,
+    staged: &[u8],
+    replaces: bool,
+    record: Option<(&mut Recorder, &Name)>,
+) -> Result<bool> {
     let (entry, soon) = (item.entry, time::now() + SKEW_MS);
     let (command, most) = match entry.value() {
         ValueRef::Str(string) => ("STRLEN", string.len()),
@@ -86,8 +100,24 @@ fn publish(lane: &mut Lane, item: &Item<'_>, staged: &[u8], replaces: bool) -> R
         None => &[b"PERSIST", staged],
     };
     let rename: &[u8] = if replaces { b"RENAME" } else { b"RENAMENX" };
-    let reply = lane.transact(&[expiry, &[rename, staged, &item.key], &[b"UNLINK", staged]])?;
-    let [_, renamed, _] = items(&reply) else { bail!("the reply to EXEC is malformed") };
+    let mut commands = Vec::new();
+    for words in [expiry, &[rename, staged, &item.key], &[b"UNLINK", staged]] {
+        encode_command(&mut commands, words);
+    }
+    if let Some((recorder, name)) = &record {
+        recorder.watch(lane, name)?;
+        lane.call(&[b"WATCH", &item.key])?;
+        if lane.call(&[b"EXISTS", &item.key])?.as_i64() != Some(0) {
+            return give_up(lane, staged);
+        }
+        let whole = chunk(&[digest::of_key(item.id(), entry)]);
+        encode_command(&mut commands, &[&b"SADD"[..], &name.1, &whole]);
+    }
+    let reply = lane.transact(&commands, 3 + usize::from(record.is_some()))?;
+    let [_, renamed, _, recorded @ ..] = items(&reply) else { return give_up(lane, staged) };
+    if let Some(((recorder, name), reply)) = record.zip(recorded.first()) {
+        recorder.count(name, reply);
+    }
     if renamed.is_error("ERR no such key") && (least == 0 || !is_alive(entry, soon)) {
         if replaces {
             lane.call(&[b"UNLINK", &item.key])?;
@@ -95,6 +125,12 @@ fn publish(lane: &mut Lane, item: &Item<'_>, staged: &[u8], replaces: bool) -> R
         return Ok(true);
     }
     Ok(check(renamed.clone())?.as_i64() != Some(0))
+}
+
+/// The key has appeared on the target.
+fn give_up(lane: &mut Lane, staged: &[u8]) -> Result<bool> {
+    lane.call(&[b"UNWATCH"])?;
+    lane.call(&[b"UNLINK", staged]).map(|_| false)
 }
 
 /// A stream's consumer groups without its entries. No command could rebuild their times, or what is pending but deleted.

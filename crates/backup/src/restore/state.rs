@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Database, DbStripe};
+use queues::Role;
 use stdx::{glob_match, key_hash_slot};
-use structures::Entry;
 use structures::hash::hash_bytes;
+use structures::{Entry, ValueRef};
 
 use super::naming::{Companion, Naming, Place};
 use crate::archive::{Ranges, has_slot};
@@ -47,15 +48,35 @@ pub struct Rebuilt {
     /// The moment is that before a FLUSHDB of this database.
     pub flushed_db: Option<u32>,
     pub rotations: Vec<group::wire::Rotation>,
+    /// Runs with the same number share a [record](super::record). See [`origin`].
+    pub origin: u64,
+    /// The source is a running server.
+    pub is_live: bool,
+}
+
+/// Names a source by these facts, in every run and release alike.
+pub fn origin(facts: std::fmt::Arguments<'_>) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(facts.to_string().as_bytes())
 }
 
 /// A key to restore.
+#[derive(Clone)]
 pub struct Item<'a> {
     /// Its real database and stored name in the target.
     pub db: usize,
     pub key: Cow<'a, [u8]>,
+    /// Its place in the target, and the name that the application sees.
+    pub place: Place,
+    pub name: &'a [u8],
     pub source: Place,
     pub entry: &'a Entry,
+}
+
+impl Item<'_> {
+    /// What the record calls it.
+    pub fn id(&self) -> u64 {
+        super::digest::key_id(self.place.number(), self.name)
+    }
 }
 
 pub struct State {
@@ -64,6 +85,8 @@ pub struct State {
     pub target: Naming,
     pub flushed_db: Option<u32>,
     pub rotations: Vec<group::wire::Rotation>,
+    pub origin: u64,
+    pub is_live: bool,
     /// Without libraries if there is a filter.
     pub extras: Extras,
     /// The number of keys in each place of the source, whatever the filter.
@@ -114,13 +137,15 @@ impl State {
                 routes.entry(target.place(source, into)).or_default().push(source);
             }
         }
-        let Rebuilt { time, holders, flushed_db, rotations, .. } = rebuilt;
+        let Rebuilt { time, holders, flushed_db, rotations, origin, is_live, .. } = rebuilt;
         State {
             time,
             filter,
             target,
             flushed_db,
             rotations,
+            origin,
+            is_live,
             extras,
             sizes,
             is_cluster,
@@ -156,6 +181,24 @@ impl State {
             .iter()
             .find_map(|&shard| self.in_shard(shard, source.db, &stored));
         entry.filter(|_| Place::of(self.is_cluster, source.db, &stored).0 == source)
+    }
+
+    /// What a key is to a job library.
+    pub fn role(&self, item: &Item<'_>) -> Role {
+        queues::role(item.name, item.entry.value(), &|key| {
+            self.in_source(item.source, key).is_some()
+        })
+    }
+
+    /// The same for an entry of a source of one shard.
+    pub fn role_of_stored(&self, db: usize, stored: &[u8], value: ValueRef<'_>) -> Role {
+        let (place, name) = Place::of(self.is_cluster, db, stored);
+        queues::role(name, value, &|key| self.in_source(place, key).is_some())
+    }
+
+    /// Whether any key of the source goes to the database that this key of the target is in.
+    pub fn goes_to(&self, db: usize, stored: &[u8]) -> bool {
+        self.routes.contains_key(&Place::of(self.target.is_cluster, db, stored).0)
     }
 
     /// Whether the filter covers a key of the target.
@@ -206,7 +249,14 @@ impl State {
                     && self.filter.matches(source, key)
                     && Companion::parse(key).is_none()
                     && preferred.iter().all(|&other| self.in_source(other, key).is_none());
-                is_wanted.then(|| Item { db, key: place.stored(key), source, entry })
+                is_wanted.then(|| Item {
+                    db,
+                    key: place.stored(key),
+                    place,
+                    name: key,
+                    source,
+                    entry,
+                })
             })
         })
     }

@@ -21,6 +21,7 @@ pub enum Password {
 pub struct Carried {
     /// Each user's rules.
     pub users: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Each directive's value.
     pub directives: BTreeMap<String, Vec<u8>>,
     /// What will differ after the cutover.
     pub warnings: Vec<String>,
@@ -30,13 +31,10 @@ pub struct Carried {
 
 /// The inner error is why the users cannot come along.
 pub fn read(link: &mut Link, options: &Options) -> Result<Result<Carried, String>, Failure> {
-    let (users, config) =
-        (link.require(&["ACL", "LIST"])?, link.optional(&["CONFIG", "GET", "*"])?);
-    let lines = items(&users).iter().filter_map(|line| line.as_bytes());
-    let (config, disabled) = (Record::from_pairs(&config), differences::disabled_commands(link)?);
+    let hashes = Vec::from_iter(options.password.iter().map(|it| hash(it.as_bytes())));
+    let (config, carried) = ask(link, options, &hashes)?;
     let modules = differences::modules(link)?;
-    Ok(choose(lines, &config, options).map(|mut carried| {
-        carried.deny(&disabled);
+    Ok(carried.map(|mut carried| {
         carried.warnings.extend(
             differences::limits(&config, &carried.directives, &options.config).chain(modules),
         );
@@ -44,10 +42,42 @@ pub fn read(link: &mut Link, options: &Options) -> Result<Result<Carried, String
     }))
 }
 
+/// The same for `backup copy`, into a group whose user `admin` has passwords with these hashes. The memory of that group's
+/// machines is unknown here, so `maxmemory` stays behind.
+pub fn settings_to_copy(
+    link: &mut Link,
+    admin: &str,
+    hashes: &[String],
+) -> Result<Carried, String> {
+    let words =
+        ["--expect", "1", "--protected-mode", "no", "--admin-user", admin].map(String::from);
+    let options = Options::parse(&words, &[], &|_| Err("no file".into()))?;
+    let mut carried = ask(link, &options, hashes).map_err(|why| why.to_string())?.1?;
+    carried.directives.remove("maxmemory");
+    Ok(carried)
+}
+
+/// Also returns all of the source's directives.
+fn ask(
+    link: &mut Link,
+    options: &Options,
+    hashes: &[String],
+) -> Result<(Record, Result<Carried, String>), Failure> {
+    let (users, config) =
+        (link.require(&["ACL", "LIST"])?, link.optional(&["CONFIG", "GET", "*"])?);
+    let lines = items(&users).iter().filter_map(|line| line.as_bytes());
+    let (config, disabled) = (Record::from_pairs(&config), differences::disabled_commands(link)?);
+    let mut carried = choose(lines, &config, options, hashes);
+    carried.iter_mut().for_each(|it| it.deny(&disabled));
+    Ok((config, carried))
+}
+
+/// `hashes` are those of the group's passwords.
 fn choose<'a>(
     lines: impl Iterator<Item = &'a [u8]>,
     config: &Record,
     options: &Options,
+    hashes: &[String],
 ) -> Result<Carried, String> {
     let mut carried = Carried::default();
     for line in lines {
@@ -59,8 +89,8 @@ fn choose<'a>(
     if !carried.users.contains_key(&b"default"[..]) {
         return Err("The source's reply to ACL LIST lacks the user 'default'.".into());
     }
-    if let Some(password) = &options.password {
-        carried.add_password(&options.admin_user, password)?;
+    for hash in hashes {
+        carried.add_password(&options.admin_user, hash)?;
     }
     if config.0.is_empty() {
         carried.warnings.push("The source refuses CONFIG GET, so its settings do not come along. Set them on the machines.".into());
@@ -123,13 +153,13 @@ impl Carried {
         }
         self.warnings.push(format!(
             "The source has disabled or renamed {}, so the group denies that to every user. To allow a command, run `ACL SETUSER \
-             NAME +{first}` after the cutover.",
+             NAME +{first}` in the group.",
             commands.join(", ").to_uppercase()
         ));
     }
 
     /// The group's password stays valid and necessary, and none of the source's gains a right.
-    fn add_password(&mut self, admin: &str, password: &str) -> Result<(), String> {
+    fn add_password(&mut self, admin: &str, hash: &str) -> Result<(), String> {
         let has = |rules: &[u8], word: &str| {
             rules.split(|byte| *byte == b' ').any(|it| it == word.as_bytes())
         };
@@ -138,7 +168,7 @@ impl Carried {
         if is_open {
             *default = "off".into();
         }
-        let rule = format!("#{}", hash(password.as_bytes()));
+        let rule = format!("#{hash}");
         let rules = self.users.entry(admin.into()).or_default();
         self.password = match () {
             () if is_open => Password::Needless,
@@ -172,6 +202,7 @@ mod tests {
             [format!("user default {default}").as_bytes()].into_iter(),
             &config.iter().copied().collect(),
             &options,
+            &[hash(b"p")],
         )
     }
 
