@@ -41,6 +41,9 @@ fuzz_target!(|input: (u8, &[u8])| {
             Ok(AofEvent::Annotation(line)) => {
                 assert_eq!(line.first(), Some(&b'#'));
                 assert!(stream_end::parse(line).is_none_or(|part| part.len() < line.len()));
+                if let Some(note) = stream_end::Note::parse(line) {
+                    assert_eq!(stream_end::Note::parse(&note.line()), Some(note));
+                }
                 if let Some(history) = History::parse(line) {
                     let mut again = Vec::new();
                     history.push_to(&mut again);

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from backup_support import RECOVERY, Archive, moment
+from copies_support import rewrite
 from group_shapes import Group
 from harness import wait_until
 from mock_s3 import MockS3
@@ -77,6 +78,38 @@ def test_a_rolling_restart_during_an_outage_leaves_no_gap(world, shape):
     assert (archive.list()["gaps"], len(archive.list()["snapshots"])) == ([], 1)
     for count, until in enumerate(moments, 1):
         assert f"Wrote {count} key" in restored(world, archive, until)
+
+
+def unarchived(machine):
+    return machine.at(machine.data_port, "INFO", "replication").partition("backup_unarchived_bytes:")[2].split()[:1]
+
+
+@pytest.mark.parametrize("preamble", ["yes", "no"])
+def test_a_rewrite_after_a_switchover_leaves_no_gap_and_a_new_machine_claims_no_log(world, preamble):
+    # A failover that the test has not asked for could cost a machine its log, through a full sync.
+    options = "--aof-use-rdb-preamble", preamble, "--down-after-milliseconds", 20_000
+    group, archive, s3 = backed_up(world, "three", *options)
+    take_down(s3)
+    write(group.machines[0], "missed", 3)
+    missed = moment()
+    group.run("switchover")
+    wait_copies(group)
+    *holders, new = group.machines
+    new.stop()
+    new.wipe()
+    new.start()
+    wait_copies(group)
+    assert unarchived(new) == []
+    for machine in group.machines:
+        rewrite(machine)
+    for machine in group.machines:
+        machine.stop()
+        machine.start()
+        wait_copies(group)
+    assert [int(size) >> 20 for it in holders for size in unarchived(it)] == [3, 3] and unarchived(new) == []
+    repair(s3, archive)
+    assert archive.list()["gaps"] == [] and "Wrote 1 key to" in restored(world, archive, missed)
+    wait_until(lambda: unarchived(new), "the new machine has all that the archive lacks")
 
 
 def test_memory_pressure_costs_a_gap_that_every_tool_reports_and_no_key(world):

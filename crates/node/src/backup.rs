@@ -37,7 +37,7 @@ pub(crate) fn info(node: &Node, out: &mut Fields) {
         out.add("backup_gaps", status.gaps);
         out.add("backup_last_gap_age_seconds", age(status.gap_age_secs));
         let log = node.log.stats();
-        if let Some(bytes) = log.unarchived {
+        if let Some(bytes) = log.unarchived() {
             out.add("backup_unarchived_bytes", bytes);
             out.add("backup_unarchived_limit_bytes", log.size.saturating_add(log.extension));
         }

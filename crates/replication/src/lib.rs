@@ -27,9 +27,9 @@ pub use commit::Watermarks;
 pub use event::{ConnId, LogLevel, LogLine};
 pub use info::{InfoSettings, role_reply, section as info_section};
 pub use log::{
-    AppendRecord, AppliedPart, BackupGaps, BackupStatus, Bookmark, Chunk, Cursor, CursorLost,
-    CursorWatch, FileBatch, FileCut, FilePiece, HistoryMark, Log, LogStats, Mark, Origin, Part,
-    PartialRefusal, Position, QuietEnd, Rebuilt, SnapshotMark, Targets,
+    AppendRecord, AppliedPart, Archived, BackupGaps, BackupStatus, Bookmark, Chunk, Cursor,
+    CursorLost, CursorWatch, FileBatch, FileCut, FilePiece, HistoryMark, Log, LogStats, Mark,
+    Origin, Part, PartialRefusal, Position, QuietEnd, Rebuilt, SnapshotMark, Targets,
 };
 pub use master::{
     BESIDE, FailoverRequest, FailoverState, FailoverStep, JobId, Laggards, MasterInput,

@@ -38,7 +38,7 @@ impl Node {
         let held = log.memory_bytes.min(log.size);
         let mut size = configured.min(self.allowance(Buffer::Elastic, held));
         let awaits_replica = self.memory.backlog.is_extended.load(Relaxed);
-        let mut extension = match awaits_replica || log.unarchived.is_some() {
+        let mut extension = match awaits_replica || log.archived.is_some() {
             true => self.allowance(Buffer::Elastic, log.memory_bytes).saturating_sub(size),
             false => 0,
         };

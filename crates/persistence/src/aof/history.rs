@@ -20,7 +20,7 @@ const END_BYTES: u64 = 4096;
 /// How the line begins.
 pub const PREFIX: &[u8] = b"#REPL:";
 /// Length of a replication id.
-const ID_LEN: usize = 40;
+pub(super) const ID_LEN: usize = 40;
 /// Above that the offsets of the stream would leave what INFO and ACK can say.
 const OFFSET_MAX: u64 = i64::MAX as u64 / 2;
 
@@ -71,13 +71,18 @@ impl Difference {
             b"own" => Some(Difference::Own),
             [b'i', b'd', b' ', id @ ..] => id.try_into().ok().map(Difference::Id),
             [b'e', b'n', b'd', b' ', rest @ ..] => {
-                let (id, offset) = rest.split_first_chunk()?;
-                let offset = stdx::parse_u64(offset.strip_prefix(b" ")?)?;
-                (offset <= OFFSET_MAX).then_some(Difference::End(*id, offset))
+                parse_place(rest).map(|(id, offset)| Difference::End(id, offset))
             }
             number => stdx::parse_u64(number).map(Difference::Longer),
         }
     }
+}
+
+/// Reads `<id> <offset>`.
+pub(super) fn parse_place(text: &[u8]) -> Option<([u8; ID_LEN], u64)> {
+    let (id, offset) = text.split_first_chunk()?;
+    let offset = stdx::parse_u64(offset.strip_prefix(b" ")?)?;
+    (offset <= OFFSET_MAX).then_some((*id, offset))
 }
 
 /// Where a part ends, without reading all of it. `None` if it does not say so, or a command follows.

@@ -1,8 +1,9 @@
-//! The end of the replication stream in a base of commands, which has no auxiliary field to hold it.
+//! What a base tells of the replication stream before it: the stream's end, and [`Note`]s about that.
 //!
-//! The field's value is spread over lines of the form `#STREAM:<base64>`. They precede the base's only checksum, where Redis
-//! and older releases skip any annotation.
+//! A base in RDB format has each in an auxiliary field. A base of commands spreads the end over lines of the form
+//! `#STREAM:<base64>`. Those and the notes precede the base's only checksum, where Redis and older releases skip any annotation.
 
+use super::history::{ID_LEN, parse_place};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -21,9 +22,49 @@ pub fn parse(line: &[u8]) -> Option<Vec<u8>> {
     STANDARD.decode(line.strip_prefix(PREFIX.as_bytes())?.strip_suffix(b"\r\n")?).ok()
 }
 
+/// What a backup needs to know beside the stream's bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Note {
+    /// `#EARLIER:<id> <offset>`: up to this offset, the stream is that of the history with this ID. The oldest comes first.
+    Earlier([u8; ID_LEN], u64),
+    /// `#ARCHIVED:<offset>`: the archive has the stream up to this offset.
+    Archived(u64),
+}
+
+impl Note {
+    /// The line, with its end.
+    pub fn line(&self) -> Vec<u8> {
+        match self {
+            Note::Earlier(id, end) => {
+                [b"#EARLIER:", &id[..], format!(" {end}\r\n").as_bytes()].concat()
+            }
+            Note::Archived(offset) => format!("#ARCHIVED:{offset}\r\n").into_bytes(),
+        }
+    }
+
+    /// Reads a whole line, its end included.
+    pub fn parse(line: &[u8]) -> Option<Note> {
+        let text = line.strip_suffix(b"\r\n")?;
+        match text.strip_prefix(b"#EARLIER:") {
+            Some(place) => parse_place(place).map(|(id, end)| Note::Earlier(id, end)),
+            None => stdx::parse_u64(text.strip_prefix(b"#ARCHIVED:")?).map(Note::Archived),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn notes_come_back_from_their_lines() {
+        for note in [Note::Earlier([b'a'; ID_LEN], 17), Note::Archived(0)] {
+            let line = note.line();
+            assert_eq!(Note::parse(&line), Some(note));
+            assert_eq!(Note::parse(&line[..line.len() - 1]), None);
+        }
+        assert_eq!([&b"#EARLIER:a 1\r\n"[..], b"#ARCHIVED:-1\r\n"].map(Note::parse), [None, None]);
+    }
 
     #[test]
     fn any_bytes_come_back_from_lines_that_redis_can_read() {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Cursor, Inner, Log, QuietEnd};
+use super::{Archived, Cursor, Inner, Log, QuietEnd};
 use crate::replid::{ReplId, ReplIds};
 
 /// How many earlier histories a [`super::Bookmark`] or an archive may belong to.
@@ -35,8 +35,8 @@ pub struct Rebuilt {
     pub earlier: Vec<(ReplId, u64)>,
     /// The bytes before this offset were written by a replica, and only a backup follower may read them.
     pub public_from: u64,
-    /// The archive may lack what follows this offset.
-    pub archived: Option<u64>,
+    /// Present on a machine with a backup.
+    pub archived: Option<Archived>,
     /// Present on a machine.
     pub quiet: Option<QuietEnd>,
 }
@@ -178,7 +178,7 @@ impl Log {
             inner.ids = ReplIds::new(replid);
             inner.active = true;
             inner.reset(offset);
-            self.marks.note(inner, super::Mark::Archived(offset));
+            inner.keep_from(Archived::unknown_before(offset));
             inner.selected_db = Some(stream_db);
         });
     }

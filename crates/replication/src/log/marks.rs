@@ -68,14 +68,35 @@ impl Age {
     }
 }
 
+/// The offset from which a machine keeps the log for the archive. The greater of two values is the better one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Archived {
+    /// The last report, or the start of this node's copy of the stream if that is later. A report trails its commit, so an
+    /// earlier one does not prove that the copy is of no use to the archive.
+    pub offset: u64,
+    /// A follower has reported the offset. Otherwise the archive may lack earlier bytes too.
+    pub is_reported: bool,
+}
+
+impl Archived {
+    /// A follower has said that the archive has the stream up to this offset.
+    pub fn reported(offset: u64) -> Archived {
+        Archived { offset, is_reported: true }
+    }
+
+    /// The node's copy of the stream begins at this offset.
+    pub fn unknown_before(offset: u64) -> Archived {
+        Archived { offset, is_reported: false }
+    }
+}
+
 /// The reports that no write has to read.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     /// See [`Log::expect_backup`].
     pub is_expected: bool,
-    /// The archive may lack what follows this offset: the last report, or the start of this node's copy of the stream if that
-    /// is later. A report trails its commit, so an earlier offset does not prove that the copy is of no use to the archive.
-    pub archived: Option<u64>,
+    /// The log is kept from here on.
+    pub archived: Option<Archived>,
     /// That report is not in the stream, and so not in the AOF. It precedes the next write.
     is_untold: bool,
     gaps: BackupGaps,
@@ -173,10 +194,7 @@ impl Marks {
                 *known = if is_news { gaps } else { *known };
                 return is_news;
             }
-            Mark::Archived(offset) => {
-                let offset = offset.max(inner.backup.archived.unwrap_or(0));
-                inner.backup.archived = inner.backup.is_expected.then_some(offset);
-            }
+            Mark::Archived(offset) => inner.keep_from(Archived::reported(offset)),
             Mark::BackupOff => {
                 self.point.store(if inner.backup.is_expected { 0 } else { OFF }, Relaxed);
                 inner.backup.archived = None;
@@ -188,9 +206,15 @@ impl Marks {
 }
 
 impl Inner {
-    /// Where the unarchived part of the log begins, if all of it is here. Less would not prevent a gap.
-    pub(super) fn unarchived_from(&self) -> Option<u64> {
-        self.backup.archived.filter(|at| (self.store.start()..=self.store.end()).contains(at))
+    pub(super) fn keep_from(&mut self, from: Archived) {
+        let Reports { archived, is_expected, .. } = &mut self.backup;
+        *archived = (*archived).max(Some(from)).filter(|_| *is_expected);
+    }
+
+    /// From where the log is kept for the archive, if all of that is here. Less would not prevent a gap.
+    pub(super) fn kept_from(&self) -> Option<Archived> {
+        let held = self.store.start()..=self.store.end();
+        self.backup.archived.filter(|it| held.contains(&it.offset))
     }
 
     fn push_mark(&mut self, mark: Mark) {
@@ -248,12 +272,10 @@ impl Log {
     pub fn mark_time(&self, now: UnixMs) {
         let mut inner = self.lock();
         if self.wants_time_mark(now) {
-            if std::mem::take(&mut inner.backup.is_untold) {
-                inner
-                    .backup
-                    .archived
-                    .into_iter()
-                    .for_each(|at| inner.push_mark(Mark::Archived(at)));
+            if std::mem::take(&mut inner.backup.is_untold)
+                && let Some(Archived { offset, is_reported: true }) = inner.backup.archived
+            {
+                inner.push_mark(Mark::Archived(offset));
             }
             inner.push_mark(Mark::Time(now));
             self.ends.stream.store(inner.store.end(), Release);
@@ -354,7 +376,7 @@ mod tests {
             let parts = [crate::Part::new(0, &bytes, 1)];
             (0..mib).for_each(|_| _ = log.append(&crate::AppendRecord::new(&parts)));
             log.trim();
-            (log.stats().histlen / MIB, log.stats().unarchived.map(|bytes| bytes / MIB))
+            (log.stats().histlen / MIB, log.stats().unarchived().map(|bytes| bytes / MIB))
         };
         let archive = || log.report_backup(Mark::Archived(log.offset()), false);
         log.set_backlog_extension(8 * MIB, false);
@@ -368,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_replica_keeps_its_log_although_the_last_report_precedes_its_sync() {
+    fn a_new_replica_keeps_its_log_but_claims_nothing_while_the_last_report_precedes_its_sync() {
         const MIB: u64 = 1 << 20;
         for report in [None, Some(100)] {
             let log = log();
@@ -383,7 +405,10 @@ mod tests {
                 log.append_applied(&mut vec![b'\n'; MIB as usize], 0, 0, &[]);
             }
             log.trim();
-            assert_eq!(log.stats().first_byte_offset, 5001, "{report:?}");
+            let stats = log.stats();
+            assert_eq!((stats.first_byte_offset, stats.unarchived()), (5001, None), "{report:?}");
+            log.append_applied(&mut ping(Mark::Archived(5000)), 0, 0, &[]);
+            assert_eq!(log.stats().unarchived(), Some(log.offset() - 5000));
         }
     }
 

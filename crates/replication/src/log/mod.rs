@@ -37,7 +37,7 @@ pub use bookmark::Bookmark;
 pub use cursor::{Cursor, CursorLost, CursorWatch};
 pub use file::{AppliedPart, FileBatch, FileCut, FilePiece, HistoryMark};
 pub use history::{PartialRefusal, Rebuilt};
-pub use marks::{BackupGaps, BackupStatus, Mark};
+pub use marks::{Archived, BackupGaps, BackupStatus, Mark};
 pub use quiet::QuietEnd;
 pub use record::{AppendRecord, Origin, Part, Targets};
 pub use store::Chunk;
@@ -115,8 +115,8 @@ pub struct LogStats {
     pub extension: u64,
     /// The extension is for a replica, and not only for the archive.
     pub awaits_replica: bool,
-    /// The bytes that the archive lacks, if this log has kept them all. A replica counts from its full sync at the earliest.
-    pub unarchived: Option<u64>,
+    /// From where the log is kept for the archive, if it has all that follows.
+    pub archived: Option<Archived>,
     /// `repl_backlog_first_byte_offset`: 1-based, 0 without a backlog.
     pub first_byte_offset: u64,
     /// See [`Rebuilt::public_from`].
@@ -127,6 +127,18 @@ pub struct LogStats {
     pub offset: u64,
     /// Heap bytes of all blocks.
     pub memory_bytes: u64,
+}
+
+impl LogStats {
+    /// The bytes that are kept for the archive.
+    pub fn kept_for_archive(&self) -> Option<u64> {
+        self.archived.map(|it| self.offset - it.offset)
+    }
+
+    /// The bytes that the archive lacks, if this log is known to have them all.
+    pub fn unarchived(&self) -> Option<u64> {
+        self.kept_for_archive().filter(|_| self.archived.is_some_and(|it| it.is_reported))
+    }
 }
 
 /// The log's state at the start of a snapshot. Take it while all stripe locks are held.
@@ -573,7 +585,7 @@ impl Log {
             size: inner.backlog_bytes.max(BACKLOG_BYTES_MIN),
             extension: inner.extension_bytes,
             awaits_replica: inner.awaits_replica,
-            unarchived: inner.unarchived_from().map(|from| end - from),
+            archived: inner.kept_from(),
             first_byte_offset: if inner.active { start + 1 } else { 0 },
             public_from: inner.public_from,
             histlen: end - start,
@@ -751,7 +763,8 @@ impl Inner {
         let backlog = self.backlog_bytes.max(BACKLOG_BYTES_MIN);
         let end = self.store.end();
         let usual = end.saturating_sub(backlog);
-        let wanted = if self.awaits_replica { 0 } else { self.unarchived_from().unwrap_or(end) };
+        let wanted =
+            if self.awaits_replica { 0 } else { self.kept_from().map_or(end, |it| it.offset) };
         let mut keep_from = wanted.clamp(usual.saturating_sub(self.extension_bytes), usual);
         self.cursors.retain(|slot| match slot.position() {
             Some(at) if slot.overrun(at, end) => false,

@@ -105,7 +105,7 @@ impl MasterSide {
     /// `networking.c:checkClientOutputBufferLimits` (never less than the backlog).
     fn hard_limit(&self) -> u64 {
         let log = self.log.stats();
-        let is_extended = log.awaits_replica || log.unarchived > Some(log.size / 2);
+        let is_extended = log.awaits_replica || log.kept_for_archive() > Some(log.size / 2);
         let extension = if is_extended { log.extension } else { 0 };
         match self.options.output_limit.hard_bytes {
             0 => u64::MAX,
@@ -164,7 +164,7 @@ impl MasterSide {
             && !self.watermarks.in_sync().is_on()
             && self.log.wants_stream()
             && !self.log.is_read()
-            && self.log.stats().unarchived.is_none())
+            && self.log.stats().archived.is_none())
         .then(|| self.no_replicas_since + ttl + 1000)
     }
 }

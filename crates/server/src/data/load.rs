@@ -32,6 +32,8 @@ pub struct LoadReport {
     pub stream_db: Option<i64>,
     /// The end of the replication stream: see `aof/tail.rs`.
     pub stream_end: Option<Vec<u8>>,
+    /// The notes about that end.
+    pub stream_notes: Vec<u8>,
     /// Routers' sessions. They count only in a full sync: a file may be older than what has run since.
     pub sessions: Option<Vec<u8>>,
     /// The master's script cache, likewise.
@@ -313,6 +315,7 @@ fn note_aux(report: &mut LoadReport, name: &[u8], value: &[u8]) {
         b"repl-id" => report.repl_id = Some(String::from_utf8_lossy(value).into_owned()),
         b"repl-offset" => report.repl_offset = stdx::parse_u64(value),
         crate::data::aof::tail::AUX => report.stream_end = Some(value.to_vec()),
+        crate::data::aof::tail::NOTES_AUX => report.stream_notes = value.to_vec(),
         node::replay::AUX => report.sessions = Some(value.to_vec()),
         node::replay::SCRIPTS_AUX => report.scripts = Some(value.to_vec()),
         node::group_settings::AUX => report.settings = Some(value.to_vec()),

@@ -16,6 +16,7 @@ use node::{AofState, Export, Node};
 use os::memory::{Apart, allocate_apart};
 use os::mpsc::{Receiver, Sender};
 use os::time::Instant;
+use persistence::aof::stream_end::Note;
 use persistence::aof::{History, Link, Seal, link, stream_end};
 use persistence::rdb::{
     EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_EXTENDED_STREAMS, VERSION_FIELD_TIMES,
@@ -374,8 +375,9 @@ fn write_commands(
         }
         sink.put(link.line().as_bytes())?;
         if let Some(mark) = mark.filter(|mark| mark.has_backlog) {
-            with_stream_end(node, history_at(&mark), |parts| {
-                stream_end::lines(parts).try_for_each(|line| sink.put(line.as_bytes()))
+            with_stream_end(node, history_at(&mark), |parts, notes| {
+                stream_end::lines(parts).try_for_each(|line| sink.put(line.as_bytes()))?;
+                sink.put(notes)
             })?;
         }
         for source in &functions {
@@ -571,7 +573,10 @@ fn write_aux<W: Write>(
         None => {}
         // A base is loaded together with what was written after it, so its offset would be too low for Redis's fields.
         Some(history) if aof_base.is_some() => {
-            with_stream_end(node, history, |parts| stream.aux_in_parts(tail::AUX, parts))?;
+            with_stream_end(node, history, |parts, notes| {
+                stream.aux_in_parts(tail::AUX, parts)?;
+                if notes.is_empty() { Ok(()) } else { stream.aux(tail::NOTES_AUX, notes) }
+            })?;
         }
         Some(HistoryMark { replid, offset, stream_db }) => {
             stream.aux_int(b"repl-stream-db", stream_db.into())?;
@@ -587,11 +592,11 @@ fn history_at(mark: &SnapshotMark) -> HistoryMark {
     HistoryMark { replid: mark.ids.replid, offset: mark.offset, stream_db }
 }
 
-/// Gives `write` the parts of what a base tells of the stream: the value of [`tail::AUX`].
+/// Gives `write` what a base tells of the stream: the parts of [`tail::AUX`], and [`tail::NOTES_AUX`].
 fn with_stream_end(
     node: &Node,
     HistoryMark { replid, offset, stream_db: db }: HistoryMark,
-    write: impl FnOnce(&[&[u8]]) -> io::Result<()>,
+    write: impl FnOnce(&[&[u8]], &[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     let tail = stream_before(node, offset).unwrap_or_default();
     let bytes: u64 = tail.iter().map(|chunk| chunk.len() as u64).sum();
@@ -599,7 +604,15 @@ fn with_stream_end(
     let head = tail::aux_head(&History { id: *replid.as_bytes(), offset, db, verbatim });
     let mut parts = vec![&head[..]];
     parts.extend(tail.iter().map(|chunk| &chunk[..]));
-    write(&parts)
+    write(&parts, &stream_notes(node))
+}
+
+fn stream_notes(node: &Node) -> Vec<u8> {
+    let log = node.log();
+    let earlier =
+        log.ancestors().into_iter().rev().map(|(id, end)| Note::Earlier(*id.as_bytes(), end));
+    let archived = log.stats().archived.filter(|it| it.is_reported);
+    earlier.chain(archived.map(|it| Note::Archived(it.offset))).flat_map(|it| it.line()).collect()
 }
 
 /// The most of the replication stream that a base file takes along.
@@ -608,7 +621,8 @@ const STREAM_END_MAX: u64 = 16 << 20;
 /// What the backlog has before `offset`. The chunks share the log's memory: keys would be evicted to make room for a copy.
 fn stream_before(node: &Node, offset: u64) -> Option<Vec<Chunk>> {
     let stats = node.log().stats();
-    let most = stats.size.min(STREAM_END_MAX).min(node.aof().free_space().unwrap_or(u64::MAX) / 32);
+    let wanted = stats.size.max(stats.kept_for_archive().unwrap_or(0));
+    let most = wanted.min(STREAM_END_MAX).min(node.aof().free_space().unwrap_or(u64::MAX) / 32);
     let from = offset.saturating_sub(most).max(stats.first_byte_offset.checked_sub(1)?);
     let mut cursor = node.log().cursor_at(from)?;
     let mut left = usize::try_from(offset.checked_sub(from)?).ok()?;

@@ -179,7 +179,7 @@ impl Part<'_> {
         let offset = reader.offset();
         let (file, ahead) = reader.into_parts();
         match &report.stream_end {
-            Some(value) => tail.begin(value),
+            Some(value) => tail.begin(value, &report.stream_notes),
             None => tail.clear(),
         }
         self.commands(worker, tail, AofReader::behind(file, ahead, offset), size)
@@ -260,7 +260,7 @@ impl Part<'_> {
         // Commands that failed since the last checksum.
         let mut unverified: Vec<String> = Vec::new();
         // What a base of commands tells of the stream. It holds once the checksum has confirmed the whole base.
-        let mut base_end: Vec<u8> = Vec::new();
+        let (mut base_end, mut base_notes) = (Vec::new(), Vec::new());
         loop {
             let (before, has_seals) = (reader.offset(), reader.has_seals());
             if count.is_multiple_of(1024) {
@@ -268,6 +268,7 @@ impl Part<'_> {
                 worker.now = node.now();
             }
             count += 1;
+            tail.review_bound(|held| node.backlog_extension_max(held));
             match reader.next_event() {
                 Ok(AofEvent::Command(args)) => {
                     let start = multi.map_or(before, |(at, _)| at);
@@ -287,17 +288,19 @@ impl Part<'_> {
                         (Some((at, n)), true) => Some((at, n + 1)),
                     };
                     delay_load(node, count);
-                    tail.review_bound(|held| node.backlog_extension_max(held));
                     tail.command(reader.item());
                 }
                 Ok(AofEvent::Annotation(line)) => {
                     base_end.extend(stream_end::parse(line).unwrap_or_default());
+                    if stream_end::Note::parse(line).is_some() {
+                        base_notes.extend_from_slice(line);
+                    }
                     tail.line(line);
                     if let Some(seal) = Seal::parse(line) {
                         self.settle(&mut unverified, seal.length > 0)?;
                         let value = std::mem::take(&mut base_end);
                         if seal.length > 0 && !value.is_empty() {
-                            tail.begin(&value);
+                            tail.begin(&value, &base_notes);
                         }
                     }
                 }

@@ -15,13 +15,17 @@
 //! that the commands before it do not reach.
 //!
 //! A rewrite begins a new file. The stream's last bytes before it lie in the new base, in an AUX field
-//! or in annotations, which other servers pass over.
+//! or in annotations, which other servers pass over. With them go the earlier histories and the archived offset, so that
+//! **a restart knows the same about those bytes with a rewrite as without one.**
 
+use persistence::aof::stream_end::Note;
 use persistence::aof::{Difference, History, Seal, padding, stream_command, stream_messages};
-use replication::Mark;
+use replication::{Archived, Mark};
 
 /// The AUX field's name.
 pub const AUX: &[u8] = b"redoubt-stream-end";
+/// The name of the AUX field with the lines of the [`Note`]s.
+pub const NOTES_AUX: &[u8] = b"redoubt-stream-notes";
 
 /// What ends the newlines that stand for messages. Every message is longer, so nobody goes on from within it.
 const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
@@ -48,7 +52,7 @@ pub struct Place {
     /// See [`replication::Rebuilt::public_from`].
     pub public_from: u64,
     /// See [`replication::Rebuilt::archived`].
-    pub archived: Option<u64>,
+    pub archived: Option<Archived>,
     /// The last batch is incomplete, so the offset is an estimate. It shows whether a replica is ahead, but nobody may
     /// continue from it.
     pub is_torn: bool,
@@ -74,8 +78,7 @@ pub struct Tail {
     /// How many more may be kept for the archive, and the bytes until that is reviewed.
     extension: usize,
     until_review: usize,
-    /// The last offset that a follower has reported, or the start of the run if that is later.
-    archived: u64,
+    archived: Archived,
     public_from: u64,
     /// The changes of ID since the last line about the history, each with the open bytes before it.
     renames: Vec<([u8; 40], usize)>,
@@ -107,7 +110,7 @@ impl Tail {
         Tail { most, ..Tail::default() }
     }
 
-    /// Call it before each command. `allowed` turns the bytes that are held into those that may be kept beyond the usual ones.
+    /// Call it before each item, and before the end. `allowed` turns the bytes that are held into those that may be kept beyond the usual ones.
     pub fn review_bound(&mut self, allowed: impl FnOnce(u64) -> u64) {
         if self.has_backup && self.until_review == 0 {
             self.extension = allowed(self.bytes.capacity() as u64) as usize;
@@ -120,19 +123,32 @@ impl Tail {
         *self = Tail { has_backup: self.has_backup, ..Tail::new(self.most) };
     }
 
-    /// Begins with what a base file tells in [`AUX`].
-    pub fn begin(&mut self, value: &[u8]) {
+    /// Begins with what a base file tells in [`AUX`] and [`NOTES_AUX`].
+    pub fn begin(&mut self, value: &[u8], notes: &[u8]) {
         self.clear();
         let end_of_line = value.iter().position(|&b| b == b'\n').map_or(0, |at| at + 1);
         let (line, bytes) = value.split_at(end_of_line);
         let history = line.strip_prefix(b"\0").and_then(History::parse);
         self.last = history.filter(|history| history.offset >= bytes.len() as u64);
-        if let Some(History { id, offset, verbatim, .. }) = self.last {
-            self.note_place(id, offset);
-            self.archived = offset - bytes.len() as u64;
-            self.public_from = if verbatim { 0 } else { offset };
-            self.bytes = bytes.to_vec();
+        let Some(last @ History { id, offset, verbatim, .. }) = self.last else { return };
+        self.note_place(id, offset);
+        self.archived = Archived::unknown_before(offset - bytes.len() as u64);
+        self.public_from = if verbatim { 0 } else { offset };
+        self.bytes = bytes.to_vec();
+        // The notes are taken a moment after the cut, and may reach beyond it.
+        for note in notes.split_inclusive(|&b| b == b'\n').filter_map(Note::parse) {
+            match note {
+                Note::Earlier(id, end) if end <= offset => {
+                    self.earlier.push(History { id, offset: end, ..last })
+                }
+                Note::Earlier(..) => {}
+                Note::Archived(at) => self.note_report(at.min(offset)),
+            }
         }
+    }
+
+    fn note_report(&mut self, offset: u64) {
+        self.archived = self.archived.max(Archived::reported(offset));
     }
 
     /// A command, as it stands in the file.
@@ -158,7 +174,7 @@ impl Tail {
         }
         if let Some(command) = stream_command(line) {
             if let Some(Mark::Archived(offset)) = Mark::of_command(&command) {
-                self.archived = self.archived.max(offset);
+                self.note_report(offset);
             }
             return self.push(&command);
         }
@@ -192,7 +208,8 @@ impl Tail {
                 None => {
                     self.bytes.clear();
                     self.earlier.clear();
-                    (self.archived, self.public_from) = (history.offset, 0);
+                    (self.archived, self.public_from) =
+                        (Archived::unknown_before(history.offset), 0);
                 }
             },
         }
@@ -230,7 +247,7 @@ impl Tail {
 
     /// How many bytes are of use once `added` more have come. Part of what the archive lacks would be of none.
     fn useful(&self, added: usize) -> usize {
-        let unarchived = self.end().saturating_sub(self.archived) as usize;
+        let unarchived = self.end().saturating_sub(self.archived.offset) as usize;
         let wanted = unarchived.saturating_add(added);
         let fits = unarchived <= self.bytes.len() && wanted <= self.most + self.extension;
         self.most.max(if fits { wanted } else { 0 })
@@ -446,7 +463,7 @@ mod tests {
     fn messages_behind_the_last_word_shift_nothing() {
         let mut tail = Tail::new(1000);
         let history = History { id: [b'a'; 40], offset: 10_000, db: 0, verbatim: true };
-        tail.begin(&aux_value(&history, &SET.repeat(20)));
+        tail.begin(&aux_value(&history, &SET.repeat(20)), b"");
         tail.line(b"#-1010\r\n");
         assert!(SET.repeat(20).ends_with(&tail.into_place().unwrap().tail));
     }
@@ -456,7 +473,7 @@ mod tests {
         let history = History { id: [b'a'; 40], offset: 100, db: 3, verbatim: true };
         let mut tail = Tail::new(1000);
         tail.command(SET);
-        tail.begin(&aux_value(&history, SET));
+        tail.begin(&aux_value(&history, SET), b"");
         assert_eq!(
             tail.into_place(),
             Some(Place {
@@ -471,7 +488,7 @@ mod tests {
             })
         );
         let mut tail = Tail::new(1000);
-        tail.begin(&aux_value(&history, SET));
+        tail.begin(&aux_value(&history, SET), b"");
         tail.command(SET);
         say(&mut tail, b'a', 100 + SET.len(), true);
         assert_eq!(tail.into_place().unwrap().tail, SET.repeat(2));
@@ -479,8 +496,34 @@ mod tests {
         let long = aux_value(&History { offset: 3, ..history }, SET);
         for bad in [&long[..], b"", b"\0", b"x\n"] {
             let mut tail = Tail::new(1000);
-            tail.begin(bad);
+            tail.begin(bad, b"");
             assert_eq!(tail.into_place(), None);
+        }
+    }
+
+    #[test]
+    fn a_base_passes_on_the_earlier_histories_and_what_the_archive_lacks() {
+        let history = History { id: [b'c'; 40], offset: 10_000, db: 0, verbatim: true };
+        let bytes = SET.repeat(100);
+        let start = 10_000 - bytes.len() as u64;
+        for (report, archived) in
+            [(8000, Archived::reported(8000)), (start - 1, Archived::unknown_before(start))]
+        {
+            let ends = [(b'a', 8500), (b'b', 9000), (b'c', 10_001)];
+            let notes = ends.map(|(id, end)| Note::Earlier([id; 40], end).line()).concat();
+            let mut tail = Tail { has_backup: true, ..Tail::new(1000) };
+            tail.begin(
+                &aux_value(&history, &bytes),
+                &[notes, Note::Archived(report).line()].concat(),
+            );
+            tail.review_bound(|_| 1 << 20);
+            let place = tail.into_place().unwrap();
+            assert_eq!(
+                Vec::from_iter(place.earlier.iter().map(|it| (it.id[0], it.offset))),
+                ends[..2]
+            );
+            assert_eq!(place.archived, Some(archived));
+            assert_eq!(place.tail.len() as u64, 10_000 - archived.offset);
         }
     }
 
