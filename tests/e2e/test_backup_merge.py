@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from backup_support import Archive, address, ask_all, contents
+from backup_support import Archive, address, ask_all, contents, moment
 from harness import PRODUCT, redoubt_binary, wait_until
 from test_backup_copy import HOSTED, copy, start
 from test_backup_restore import archived
@@ -251,6 +251,17 @@ def test_merges_of_release_0_5_0_are_not_repeated(world):
     target.cmd("SET", f"jobs:redoubt-merged:{checksum}{0:08}", 1)
     saved(world, source).restore(target, "--merge")
     assert target.cmd("LRANGE", "jobs", 0, -1) == ["b"]
+
+
+def test_a_merge_from_the_groups_own_past_returns_jobs_but_no_removed_members(world):
+    source, archive = world.server(PRODUCT), Archive(world)
+    archive.follow(source)
+    run(source, "SADD admins ann bob", "RPUSH jobs a b")
+    when = moment()
+    run(source, "SREM admins bob", "LPOP jobs")
+    archive.wait_current()
+    archive.restore(source, "--merge", until=when)
+    assert data(source) == {"admins": {b"ann"}, "jobs": [b"a", b"b"]}
 
 
 def test_a_lagging_archive_needs_a_time(world):

@@ -179,7 +179,8 @@ def test_wrong_options_are_refused_with_their_cause(world):
 
 
 @pytest.mark.full
-def test_a_group_moves_to_shards_with_its_archive(world):
+@pytest.mark.parametrize("way", ["copy", "restore"])
+def test_a_group_moves_to_shards(world, way):
     old_archive, new_archive = world.dir / "old", world.dir / "new"
     old = found(world, "--backup-to", old_archive)
     clients = [redis.Redis(old[0].ip, old[0].port, db, PASSWORD) for db in range(3)]
@@ -212,7 +213,11 @@ def test_a_group_moves_to_shards_with_its_archive(world):
         "--with-settings",
         "--yes",
     ]
-    wait_until(lambda: "Restored" in tool(*restore, code=None), "the archive has the last write", SETTLE, 1)
+    if way == "copy":
+        source = f"redis://:{PASSWORD}@{old[0].ip}:{old[0].port}"
+        tool("backup", "copy", source, "--to", shards.machines[0].address, "--with-settings", "--yes")
+    else:
+        wait_until(lambda: "Restored" in tool(*restore, code=None), "the archive has the last write", SETTLE, 1)
     assert [contents(shards.client(db)) for db in range(3)] == [KEYS, KEYS, KEYS | {"k0": "last"}]
     assert shards.machines[1].at(shards.machines[1].port, "FCALL", "one", 0, login=["shop", "pw"]) == 1
     for machine in old:

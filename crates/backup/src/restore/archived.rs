@@ -162,6 +162,7 @@ pub fn rebuild(
         flushed_db,
         origin: origin(format_args!("archive {} {} {time}", index.id, index.number())),
         is_live: false,
+        is_own_past: is_own && !is_flush && source.scope.is_none(),
     })
 }
 

@@ -71,14 +71,21 @@ impl Copy {
 pub struct Check<'a> {
     live: &'a mut Live,
     changes: Option<Changes>,
-    /// What is wrong on the target, besides the plan's findings.
-    wrong: Keys,
+    /// Keys that were written and are gone, and under `--replace` those that the source lacks.
+    missing: Keys,
+    extra: Keys,
     evicted: Option<u64>,
 }
 
 impl<'a> Check<'a> {
     pub fn new(live: &'a mut Live) -> Check<'a> {
-        Check { live, changes: None, wrong: Keys::default(), evicted: None }
+        Check {
+            live,
+            changes: None,
+            missing: Keys::default(),
+            extra: Keys::default(),
+            evicted: None,
+        }
     }
 
     /// Runs after [`Stage::Values`]. Returns whether the target has all data that a job may need.
@@ -89,31 +96,32 @@ impl<'a> Check<'a> {
         plan: &Plan<'_>,
     ) -> Result<bool> {
         self.evicted = evicted(pipeline)?;
-        self.wrong = self.look(pipeline, state, plan, Stage::Values)?;
+        (self.missing, self.extra) = self.look(pipeline, state, plan, Stage::Values)?;
         if self.changes.is_none() {
             // As text, so that it does not pass for a failover of the target.
             self.changes = Some(self.live.changes(state).map_err(|error| anyhow!("{error:#}"))?);
         }
-        Ok(self.wrong.count == 0 && !self.changes.iter().any(|it| it.has_newer_values))
+        Ok(self.missing.count == 0 && !self.changes.iter().any(|it| it.has_newer_values))
     }
 
     /// Runs after the last stage, and looks again unless the target has evicted nothing meanwhile.
     pub fn jobs(&mut self, pipeline: &mut Pipeline, state: &State, plan: &Plan<'_>) -> Result<()> {
         if evicted(pipeline)? != self.evicted {
-            self.wrong = self.look(pipeline, state, plan, Stage::Schedules)?;
+            (self.missing, self.extra) = self.look(pipeline, state, plan, Stage::Schedules)?;
         }
         Ok(())
     }
 
-    /// Finds the keys up to a stage that were written and are gone, and under `--replace` those that the source lacks.
+    /// Finds the missing keys up to a stage, and the extra ones.
     fn look(
         &self,
         pipeline: &mut Pipeline,
         state: &State,
         plan: &Plan<'_>,
         last: Stage,
-    ) -> Result<Keys> {
-        let (mut wrong, mut found) = (Keys::default(), Entries::default());
+    ) -> Result<(Keys, Keys)> {
+        let (mut missing, mut extra) = (Keys::default(), Keys::default());
+        let mut found = Entries::default();
         let progress = progress("Comparing the target: {human_pos} keys");
         walk::target(pipeline, state, &mut |_, db, keys| {
             progress.inc(keys.len() as u64);
@@ -121,7 +129,7 @@ impl<'a> Check<'a> {
                 match state.get(db, key) {
                     Some(entry) => _ = found.insert(entry),
                     None if plan.replaces() && Companion::parse(key).is_none() => {
-                        wrong.add(state.target.is_cluster, db, key, "is not on the source");
+                        extra.add(state.target.is_cluster, db, key, "is not on the source");
                     }
                     None => {}
                 }
@@ -133,10 +141,10 @@ impl<'a> Check<'a> {
             let Step { item, role, stage, .. } = Step::new(state, item);
             let is_used = role.is_shared() || role == Role::Transient;
             if stage <= last && !is_used && !horizon.may_be_gone(item.entry) {
-                wrong.add_item(&item, "is missing");
+                missing.add_item(&item, "is missing");
             }
         }
-        Ok(wrong)
+        Ok((missing, extra))
     }
 
     /// Fails unless the copy is complete.
@@ -154,8 +162,13 @@ impl<'a> Check<'a> {
             );
         }
         let differ = |keys: &Keys| counted(keys.count, "key differs", "keys differ");
-        let wrong = &self.wrong;
-        ensure!(wrong.count == 0, "{} on the target.{held} {OTHER_WRITER}\n{wrong}", differ(wrong));
+        for keys in [&self.missing, &self.extra] {
+            ensure!(
+                keys.count == 0,
+                "{} on the target.{held} {OTHER_WRITER}\n{keys}",
+                differ(keys)
+            );
+        }
         let mut keys = plan.differing.clone();
         outcome.appeared.iter().for_each(|(place, key)| keys.push(*place, key, "has appeared"));
         ensure!(keys.count == 0, "{} on the target. {unequal}\n{keys}", differ(&keys));

@@ -100,7 +100,9 @@ impl Examiner<'_> {
             Role::NumberedJob | Role::Transient => false,
             _ if role.holds_jobs() => !is_present || (has_lost && self.mode != Mode::Skip),
             _ if !is_present => is_itemised,
-            _ if !has_lost || !matches!(self.mode, Mode::Merge(_)) => false,
+            _ if !has_lost || self.state.is_own_past || !matches!(self.mode, Mode::Merge(_)) => {
+                false
+            }
             _ => is_itemised || (is_mergeable(value, role) && !self.record.has_id(item.id())),
         }
     }

@@ -144,6 +144,7 @@ impl Live {
             // A server has no lasting name, so all copies share a record.
             origin: origin(format_args!("copy")),
             is_live: true,
+            is_own_past: false,
         })
     }
 

@@ -102,6 +102,7 @@ impl Files {
             rotations: Vec::new(),
             origin,
             is_live: false,
+            is_own_past: false,
             shards,
             holders,
             flushed_db: flush.and_then(|it| it.db),

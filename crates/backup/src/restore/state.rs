@@ -52,6 +52,8 @@ pub struct Rebuilt {
     pub origin: u64,
     /// The source is a running server.
     pub is_live: bool,
+    /// The moment is one of the target's own, and no flush or lost shard has followed it. A set then lacks only what was removed.
+    pub is_own_past: bool,
 }
 
 /// Names a source by these facts, in every run and release alike.
@@ -87,6 +89,7 @@ pub struct State {
     pub rotations: Vec<group::wire::Rotation>,
     pub origin: u64,
     pub is_live: bool,
+    pub is_own_past: bool,
     /// Without libraries if there is a filter.
     pub extras: Extras,
     /// The number of keys in each place of the source, whatever the filter.
@@ -116,9 +119,7 @@ impl State {
         let mut sizes = BTreeMap::<Place, usize>::new();
         for (&db, table) in shards.iter().flatten() {
             if is_cluster {
-                table
-                    .table()
-                    .iter()
+                prefetched(table.table().iter())
                     .for_each(|it| *sizes.entry(Place::of(true, db, it.key()).0).or_default() += 1);
             } else {
                 *sizes.entry(Place::real(db)).or_default() += table.len();
@@ -137,7 +138,8 @@ impl State {
                 routes.entry(target.place(source, into)).or_default().push(source);
             }
         }
-        let Rebuilt { time, holders, flushed_db, rotations, origin, is_live, .. } = rebuilt;
+        let Rebuilt { time, holders, flushed_db, rotations, origin, is_live, is_own_past, .. } =
+            rebuilt;
         State {
             time,
             filter,
@@ -146,6 +148,7 @@ impl State {
             rotations,
             origin,
             is_live,
+            is_own_past,
             extras,
             sizes,
             is_cluster,
@@ -266,7 +269,7 @@ impl State {
         let tables = self.shards.iter().enumerate();
         let tables = tables.filter_map(move |(shard, tables)| Some((shard, tables.get(&db)?)));
         tables.flat_map(move |(shard, table)| {
-            table.table().iter().filter(move |entry| {
+            prefetched(table.table().iter()).filter(move |entry| {
                 let (key, holders) = (entry.key(), self.holders(entry.key()));
                 let lacks_key = |&other: &usize| self.in_shard(other, db, key).is_none();
                 let rank = holders.iter().position(|&holder| holder == shard);
@@ -274,6 +277,16 @@ impl State {
             })
         })
     }
+}
+
+/// A table's entries lie scattered in memory. Reading several at once lets their cache misses overlap.
+fn prefetched<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> impl Iterator<Item = &'a Entry> {
+    let batches = std::iter::from_fn(move || {
+        let batch: [_; 32] = std::array::from_fn(|_| entries.next());
+        std::hint::black_box(batch.iter().flatten().filter(|entry| entry.is_str()).count());
+        batch[0].map(|_| batch)
+    });
+    batches.flatten().flatten()
 }
 
 pub fn is_alive(entry: &Entry, time: i64) -> bool {
