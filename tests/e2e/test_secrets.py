@@ -10,9 +10,10 @@ import threading
 
 import pytest
 
-from harness import Raw, RespError, redoubt_binary, text, wait_until
+from harness import Raw, RespError, free_port, redoubt_binary, text, wait_until
 from node_support import ENVIRONMENT, PASSWORD, SETTLE, Machine, found, group, plan, wait_whole
 from router_support import Router
+from web import Console
 
 pytestmark = pytest.mark.redoubt_only
 FULL = pytest.mark.full
@@ -104,6 +105,47 @@ def test_a_stranger_at_a_masters_address_learns_no_secret(world, shape, kinds):
     assert [it.command("INCR", "n") for it in clients] == [4, 5, 6]
     secrets = [PASSWORD, "app-secret", *(saved(it)["secret"] for it in (first, second, newcomer))]
     assert stranger.knows(secrets) == []
+
+
+@pytest.mark.parametrize("shape", [[], pytest.param(["--shards", 1], marks=FULL)], ids=["group", "shards"])
+def test_a_stranger_in_an_outdated_list_of_addresses_learns_no_secret(world, shape):
+    machines = found(world, *shape)
+    wait_until(lambda: all(saved(it)["roster"].get("needs_proofs") for it in machines), "proofs are required")
+    gone = machines[0]
+    gone.kill9()
+    stranger = Stranger(world, gone.ip, [gone.data_port, gone.sentinel_port], STRANGERS["redis"])
+    listed = [it.address for it in machines]
+    assert "does not answer" in group("status", code=1, REDOUBT_PASSWORD=PASSWORD, REDOUBT_PEERS=",".join(listed))
+    assert "no machine of the group" in tool("doctor", *listed).stdout
+    Console(world, *listed).login(password=PASSWORD).wait("state")
+    nodes = ",".join(f"{it.ip}:{it.data_port}" for it in machines)
+    layout = ("--cluster", nodes, "--spread", "none") if shape else ("--sentinel", ",".join(listed))
+    router = Router(world, *layout, REDOUBT_ROUTER_PASSWORD=PASSWORD)
+    client = Raw(router.ip, router.port, SETTLE)
+    assert client.command("AUTH", PASSWORD) == b"OK" and client.command("INCR", "n") == 1
+    assert stranger.knows([PASSWORD]) == []
+
+
+def test_a_redis_at_the_only_address_gets_no_password_from_group_or_an_empty_machine(world):
+    """It has the same password, so that a login would succeed, and count."""
+    server = world.server("redis", f"requirepass {PASSWORD}", password=PASSWORD)
+    sentinel = world.sentinel("redis", f"requirepass {PASSWORD}", password=PASSWORD)
+    watchers = [it.raw() for it in (server, sentinel)]
+    for watcher in watchers:
+        assert watcher.command("AUTH", PASSWORD) == b"OK"
+
+    def logins():
+        return [[line for line in text(it.command("INFO", "commandstats")).split() if "_auth:" in line] for it in watchers]
+
+    before = logins()
+    for peer, words in (server, "not a Sentinel port"), (sentinel, "not one of `redoubt node`"):
+        assert words in group("status", f"{peer.ip}:{peer.port}", code=1, REDOUBT_PASSWORD=PASSWORD)
+    machine = Machine(world)
+    machine.peers = [machine, f"{server.ip}:{server.port}", f"127.0.0.1:{free_port()}"]
+    machine.start()
+    wait_until(lambda: "not a Sentinel port" in machine.log(), "the machine has called")
+    assert logins() == before and before[0]
+    assert not any(it.command("ACL", "LOG") for it in watchers)
 
 
 def is_closed(connection):

@@ -47,7 +47,7 @@ const IDLE_MS: u64 = 200;
 /// The pause after a failed save.
 const RETRY_MS: u64 = 500;
 const STALE_PASSWORD: &str = "Its REDOUBT_PASSWORD is not the group's password any more. Give it the current one, which it needs to \
-    rejoin after losing its directory.";
+    rejoin after losing its directory. It reads that variable or its password file only when it starts.";
 const IGNORED_PASSWORD: &str = "has a REDOUBT_PASSWORD that is not the group's password, and the old password is still valid. To change the \
     password, run `redoubt group password --dir` on a machine. Otherwise restart this machine with the group's password.";
 

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex};
 use stdx::is_host;
-use topology::{Address, Cause, Exceptions, Failure, Instance, Login, Proofs, Resolve, text};
+use topology::{Address, Cause, Exceptions, Failure, Instance, Login, Plain, Proofs, Resolve};
 
 /// The pause between two questions of a machine that has no group, and of a member.
 const SEEKING: Duration = Duration::from_millis(100);
@@ -66,16 +66,12 @@ pub fn log_in(
 /// Sends a request. `None` if a sentinel answers that is not a machine's.
 pub fn ask(client: &mut Client, request: &Request) -> Result<Option<Card>, Failure> {
     let reply = client.call(&["SENTINEL", "GROUP", &membership::encode(request)])?;
-    let error = text(&reply).to_ascii_lowercase();
-    match &reply {
-        Value::Error(_) if error.contains("unknown") && error.contains("subcommand") => Ok(None),
-        Value::Error(_) if error.contains("unknown command") => {
-            Err(Failure::other("that is not a Sentinel port"))
-        }
-        _ => Card::parse(Failure::check(reply)?.as_bytes().unwrap_or_default())
-            .map(Some)
-            .map_err(|why| Failure::other(format!("its reply is malformed: {why}"))),
+    if !topology::is_machine_port(&reply)? {
+        return Ok(None);
     }
+    Card::parse(Failure::check(reply)?.as_bytes().unwrap_or_default())
+        .map(Some)
+        .map_err(|why| Failure::other(format!("its reply is malformed: {why}")))
 }
 
 fn ask_sentinel(client: &mut Client, name: &str) -> Result<Answer, Failure> {
@@ -184,12 +180,12 @@ impl Caller {
         let board = lock(&self.board);
         let (published, is_member) = (&board.published, card.roster.is_some());
         let exceptions = Exceptions {
-            plain: published.allows_plain_logins,
+            plain: if published.allows_plain_logins { Plain::Sentinel } else { Plain::Nobody },
             open: !is_member || published.users.iter().any(User::is_open_default),
         };
         let mut logins = if is_member { board.own_logins.clone() } else { Vec::new() };
         if published.gets_password.contains(at) {
-            let lookup_login = self.lookup_login.iter().filter(|_| exceptions.plain);
+            let lookup_login = self.lookup_login.iter().filter(|_| published.allows_plain_logins);
             logins.extend(self.passwords.iter().chain(lookup_login).cloned());
         }
         drop(board);

@@ -42,7 +42,7 @@ pub use discovery::{Answer, Discovery, Input, Notice, Output, Source, Target};
 pub use guard::Guard;
 pub use link::{Cause, Failure, Kind, Link, Login, Member, Options, Tls, Trust, is_denial};
 pub use map::{Claim, Health, Liveness, Stage, Topology};
-pub use proofs::{Exceptions, Proofs};
+pub use proofs::{Exceptions, PLAIN_SENTINEL, Plain, Proofs, is_machine_port};
 pub use record::{Info, Instance, Record, Replica, items, records, text};
 pub use report::{Report, View};
 pub use resolve::Resolve;

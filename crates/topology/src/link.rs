@@ -101,7 +101,7 @@ impl Options {
     }
 
     /// The logins to try, in order. `kind` is `None` for a member that answers nothing before a login.
-    fn logins(&self, kind: Option<Kind>, trust: Trust, needs_login: bool) -> Vec<Login> {
+    pub(crate) fn logins(&self, kind: Option<Kind>, trust: Trust, needs_login: bool) -> Vec<Login> {
         let (login, own) = (self.login.clone(), self.sentinel_login.clone());
         let mut logins = match (trust, kind) {
             (Trust::Hearsay, _) => vec![],

@@ -1,9 +1,9 @@
 //! Logging in at the machines of `redoubt node`, which give a [`proof`] before they get a password.
 //!
 //! A server that the user has named may be Redis, so it gets a plain AUTH. Once a server has shown that its whole group gives proofs,
-//! every later connection needs one.
+//! every later connection needs one. A list of addresses outlives its machines, so [`Options::ask_seeds`] comes before any login.
 
-use crate::{Failure, Login, Options, is_denial, text};
+use crate::{Address, Failure, Login, Options, Resolve, is_denial, text};
 use net::Client;
 use proof::Verdict;
 use resp::Value;
@@ -26,11 +26,6 @@ impl Proofs {
     /// Whether that is known.
     pub fn are_required(&self) -> bool {
         self.0.load(Relaxed)
-    }
-
-    /// A copy that shares nothing.
-    pub fn detached(&self) -> Proofs {
-        Proofs(Arc::new(self.are_required().into()))
     }
 
     /// Challenges a peer, and learns from its answer.
@@ -70,36 +65,123 @@ impl Proofs {
                 {
                     Err(Failure::other("it does not answer like Redoubt or Redis"))
                 }
-                _ if exceptions.plain => Ok(client.call(&login.command())?),
-                _ => Err(Failure::Unproven),
+                _ => {
+                    exceptions.plain.admit(client)?;
+                    Ok(client.call(&login.command())?)
+                }
             },
         }
     }
 
-    /// None if proofs are required, and otherwise all.
-    pub fn exceptions(&self) -> Exceptions {
+    /// None if proofs are required, and otherwise those for such a peer.
+    pub fn exceptions(&self, plain: Plain) -> Exceptions {
         let is_lenient = !self.are_required();
-        Exceptions { plain: is_lenient, open: is_lenient }
+        Exceptions { plain: if is_lenient { plain } else { Plain::Nobody }, open: is_lenient }
+    }
+}
+
+/// Which peers get a password although they give no proof.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Plain {
+    /// None.
+    Nobody,
+    /// One that may be a machine's Sentinel port.
+    Machine,
+    /// One that may be any sentinel.
+    Sentinel,
+    /// Any that answers like Redis.
+    Server,
+}
+
+impl Plain {
+    /// Redis says that it lacks a command before it asks for a login.
+    fn admit(self, client: &mut Client) -> Result<(), Failure> {
+        match self {
+            Plain::Nobody => Err(Failure::Unproven),
+            Plain::Server => Ok(()),
+            _ if is_machine_port(&client.call(&["SENTINEL", "GROUP"])?)? => Ok(()),
+            Plain::Sentinel => Ok(()),
+            Plain::Machine => Err(Failure::other(PLAIN_SENTINEL)),
+        }
+    }
+}
+
+/// Why a sentinel is of no use to a tool for machines.
+pub const PLAIN_SENTINEL: &str = "it is a sentinel, but not one of `redoubt node`";
+
+/// Judges a reply to SENTINEL GROUP: false for a sentinel that lacks it, and an error for a server that lacks SENTINEL.
+pub fn is_machine_port(reply: &Value) -> Result<bool, Failure> {
+    let error = if let Value::Error(_) = reply {
+        text(reply).to_ascii_lowercase()
+    } else {
+        return Ok(true);
+    };
+    match error.contains("unknown command") {
+        true => Err(Failure::other("that is not a Sentinel port")),
+        false => Ok(!(error.contains("unknown") && error.contains("subcommand"))),
     }
 }
 
 /// Which peers are accepted without a proof.
 #[derive(Clone, Copy, Debug)]
 pub struct Exceptions {
-    /// One that answers like Redis gets the password.
-    pub plain: bool,
+    /// Who gets the password.
+    pub plain: Plain,
     /// One that claims that the user needs no password is believed.
     pub open: bool,
 }
 
 impl Options {
+    /// Finds out from all seeds at once whether proofs are required, and sends no password. It waits until one seed says so, most
+    /// seeds have turned out to be other servers, or all have answered or failed.
+    pub fn ask_seeds(&self, seeds: &[Address], logins: &[Login]) {
+        if self.proofs.are_required() || logins.is_empty() {
+            return;
+        }
+        let seeds = Vec::from_iter(seeds.iter().flat_map(Address::expand));
+        let (count, (answers, received)) = (seeds.len(), os::mpsc::channel());
+        // Nobody could speak against the only seed.
+        for seed in seeds.into_iter().filter(|_| count > 1) {
+            let (options, logins, answers) = (self.clone(), logins.to_vec(), answers.clone());
+            let ask =
+                move || _ = answers.send(options.is_other_server(&seed, &logins).unwrap_or(false));
+            // A seed for which there is no thread counts as silent.
+            _ = os::thread::Builder::new().name("proof".into()).spawn(ask);
+        }
+        drop(answers);
+        let mut others = 0;
+        while !self.proofs.are_required()
+            && others <= count / 2
+            && let Ok(is_other) = received.recv()
+        {
+            others += usize::from(is_other);
+        }
+    }
+
+    /// The same with every login that a seed could get.
+    pub fn ask_seeds_for_own_logins(&self, seeds: &[Address]) {
+        self.ask_seeds(seeds, &self.logins(None, crate::Trust::Full, true));
+    }
+
+    fn is_other_server(&self, seed: &Address, logins: &[Login]) -> std::io::Result<bool> {
+        let (mut client, _) = self.connect(seed)?;
+        for login in logins {
+            match self.proofs.ask(&mut client, login)? {
+                Verdict::Unsupported(_) => return Ok(true),
+                Verdict::Proven { .. } => break,
+                Verdict::Open | Verdict::Mismatch => {}
+            }
+        }
+        Ok(false)
+    }
+
     /// Logs in at any server, with a proof if those are required. Returns the reply to AUTH, or an error in its form.
     pub fn authenticate(&self, client: &mut Client, login: &Login) -> Result<Value, Failure> {
         if !self.proofs.are_required() {
             return Ok(client.call(&login.command())?);
         }
         // A user without a password has nothing to lose.
-        match self.proofs.log_in(client, login, Exceptions { plain: false, open: true }) {
+        match self.proofs.log_in(client, login, Exceptions { plain: Plain::Nobody, open: true }) {
             Err(Failure::Denied(why)) => Ok(Value::Error(why.into())),
             result => result,
         }

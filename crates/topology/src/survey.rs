@@ -61,21 +61,9 @@ fn survey_some<T: Send>(
     inspect: impl Fn(&mut Link, &Report) -> Result<T, Failure> + Sync,
     follows: impl Fn(&Report, &Address) -> bool,
 ) -> Vec<Found<T>> {
-    // What one seed says of its group must not decide whether another gets a login.
-    let (named, before) = (
-        Vec::from_iter(seeds.iter().flat_map(|it| it.address.expand())),
-        options.proofs.detached(),
-    );
+    options.ask_seeds_for_own_logins(&Vec::from_iter(seeds.iter().map(|it| it.address.clone())));
     let ask = |member: &Member| {
-        let proofs = if named.contains(&member.address) {
-            before.detached()
-        } else {
-            options.proofs.clone()
-        };
-        let mut link = Link::open(member, &Options { proofs: proofs.clone(), ..options.clone() })?;
-        if proofs.are_required() {
-            options.proofs.require();
-        }
+        let mut link = Link::open(member, options)?;
         let report = Report::collect(&mut link, &[])?;
         inspect(&mut link, &report).map(|extra| (report, extra))
     };

@@ -67,7 +67,7 @@ impl Watcher {
         notify: impl Fn(Notice) + Send + Sync + 'static,
     ) -> io::Result<Arc<Watcher>> {
         let watcher = Arc::new(Watcher {
-            machine: Mutex::new(Discovery::new(target.clone(), seeds)),
+            machine: Mutex::new(Discovery::new(target.clone(), seeds.clone())),
             target,
             login: Mutex::new(options.login.clone()),
             options,
@@ -78,6 +78,7 @@ impl Watcher {
         });
         let own = Arc::clone(&watcher);
         spawn(move || {
+            own.options.ask_seeds_for_own_logins(&seeds);
             while !own.is_stopped.load(Relaxed) {
                 let wake_at = own.drive(|machine| machine.handle_timeout(now())).poll_timeout();
                 thread::sleep(Duration::from_millis(wake_at.since(now())));

@@ -65,12 +65,16 @@ pub fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
     };
     let given = hosts.iter().map(|host| parse_address(host)).collect::<Result<_, _>>()?;
     seeds.extend(past_routers(given, &options, false).iter().flat_map(Address::expand));
-    Ok((seeds, Access { options, login, password, dir }))
+    let access = Access { options, login, password, dir };
+    access.ask_seeds(&seeds);
+    Ok((seeds, access))
 }
 
-/// The Sentinel port of the first seed that is a machine's data port.
+/// The Sentinel port of the first seed that proves to be a machine's data port.
 pub fn past_data_nodes(seeds: &[Address], access: &Access) -> Option<Vec<Address>> {
-    let options = Options { login: access.password.clone(), ..access.options.clone() };
+    let proofs = Proofs::default();
+    proofs.require();
+    let options = Options { login: access.password.clone(), proofs, ..access.options.clone() };
     seeds.iter().filter(|at| access.dir.is_none() && at.port != SENTINEL_PORT).find_map(|at| {
         let mut link = topology::Link::open(&topology::Member::seed(at.clone()), &options).ok()?;
         let info = topology::Info::parse(&topology::text(&link.require(&["INFO", "server"]).ok()?));

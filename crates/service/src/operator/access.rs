@@ -5,7 +5,7 @@ use group::wire::{Card, Request};
 use net::Client;
 use std::path::PathBuf;
 use std::time::Duration;
-use topology::{Address, Cause, Failure, Login, Options, printable};
+use topology::{Address, Cause, Failure, Login, Options, Plain, printable};
 
 /// How to connect and log in.
 #[derive(Clone)]
@@ -33,11 +33,18 @@ impl Access {
         saved.map(|saved| crate::file::login(&saved)).or(self.login.clone())
     }
 
+    fn sentinel_logins(&self) -> Vec<Login> {
+        self.current_login().iter().flat_map(contact::logins_for).collect()
+    }
+
+    /// See [`Options::ask_seeds`].
+    pub fn ask_seeds(&self, seeds: &[Address]) {
+        self.options.ask_seeds(seeds, &self.sentinel_logins());
+    }
+
     /// A connection to a Sentinel port.
     pub fn open(&self, at: &Address) -> Result<Client, Failure> {
-        let logins: Vec<Login> =
-            self.current_login().iter().flat_map(contact::logins_for).collect();
-        open(&self.options, at, &logins)
+        open(&self.options, at, &self.sentinel_logins(), Plain::Machine)
     }
 
     /// Sends a request, and returns the card from before it.
@@ -45,20 +52,25 @@ impl Access {
         match contact::ask(&mut self.open(at)?, request)? {
             Some(card) if card.me.has_module_types => Ok(card),
             Some(_) => Err(Failure::other(format!("it {}", group::wire::OLDER_RELEASE))),
-            None => Err(Failure::other("it is a sentinel, but not one of `redoubt node`")),
+            None => Err(Failure::other(topology::PLAIN_SENTINEL)),
         }
     }
 
     /// A connection to a data node.
     pub fn open_data(&self, at: &Address) -> Result<Client, Failure> {
         let options = Options { timeout: Duration::from_secs(10), ..self.options.clone() };
-        open(&options, at, self.current_login().as_slice())
+        open(&options, at, self.current_login().as_slice(), Plain::Server)
     }
 }
 
-fn open(options: &Options, at: &Address, logins: &[Login]) -> Result<Client, Failure> {
+fn open(
+    options: &Options,
+    at: &Address,
+    logins: &[Login],
+    plain: Plain,
+) -> Result<Client, Failure> {
     let (mut client, _) = contact::connect(options, at)?;
-    contact::log_in(&mut client, logins, &options.proofs, options.proofs.exceptions())?;
+    contact::log_in(&mut client, logins, &options.proofs, options.proofs.exceptions(plain))?;
     Ok(client)
 }
 

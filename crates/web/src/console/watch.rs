@@ -89,6 +89,7 @@ impl Watch {
         };
         let options =
             Options { is_strict: true, tls: target.tls.clone(), timeout: TIMEOUT, ..options };
+        options.ask_seeds_for_own_logins(&state.seeds);
         Arc::new(Watch {
             target,
             options,
