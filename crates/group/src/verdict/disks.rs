@@ -1,6 +1,7 @@
 //! Disks that delay writes, or cannot keep them through a power cut. A machine is blamed only if most others have a faster disk.
 
 use super::Finding;
+use super::machine::is_limping;
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Card, Code, FsyncTimes, Machine};
 
@@ -11,10 +12,12 @@ const STALL_US: u64 = 100_000;
 /// How many times faster the other disks must be.
 const FACTOR: u64 = 4;
 
-fn is_much_slower(own: FsyncTimes, other: FsyncTimes) -> bool {
-    // Machines that share a disk do not all meet each of its stalls, so the other's rare ones count.
+/// Machines that share a disk do not all meet each of its stalls, so the other's rare ones count. They do not clear a machine that
+/// `is_limping`: the master has found that its stalls are its own, and two hiccups elsewhere would make writes wait for it again.
+fn is_much_slower(own: FsyncTimes, other: FsyncTimes, is_limping: bool) -> bool {
+    let other_stall_us = if is_limping { other.frequent_us } else { other.rare_us };
     (own.usual_us >= 2 * SLOW_US && own.usual_us >= FACTOR * other.usual_us)
-        || (own.frequent_us >= STALL_US && own.frequent_us >= FACTOR * other.rare_us)
+        || (own.frequent_us >= STALL_US && own.frequent_us >= FACTOR * other_stall_us)
 }
 
 /// Whether the replica set does better without this machine's disk.
@@ -22,7 +25,8 @@ pub fn has_slow_disk(view: &View, machine: &Machine) -> bool {
     let set = view.set(machine.shard());
     view.vitals(machine.id).and_then(|it| it.fsync).is_some_and(|own| {
         let others = set.cards().filter_map(|it| it.health.vitals.fsync);
-        others.filter(|other| is_much_slower(own, *other)).count() > set.machines().count() / 2
+        let faster = others.filter(|other| is_much_slower(own, *other, is_limping(set, machine)));
+        faster.count() > set.machines().count() / 2
     })
 }
 
@@ -80,7 +84,10 @@ mod tests {
 
     /// Each machine's usual, frequent and rare time in milliseconds.
     fn blamed(times: [[u64; 3]; 3]) -> Vec<u64> {
-        let mut group = Group::plain(3);
+        blamed_in(Group::plain(3), times)
+    }
+
+    fn blamed_in(mut group: Group, times: [[u64; 3]; 3]) -> Vec<u64> {
         for (id, [usual_us, frequent_us, rare_us]) in
             (0..).zip(times.map(|it| it.map(|ms| ms * 1000)))
         {
@@ -98,6 +105,20 @@ mod tests {
         assert!(blamed([slow, slow, fast]).is_empty());
         assert!(blamed([[8, 9, 9], fast, fast]).is_empty());
         assert!(blamed([stalling, [1, 2, 200], [1, 2, 200]]).is_empty());
+    }
+
+    #[test]
+    fn rare_hiccups_of_other_disks_do_not_clear_a_limping_machine() {
+        let limping = || {
+            let mut group = Group::plain(3);
+            (group.vitals(2).incarnation, group.vitals(0).limping) = (7, vec![7]);
+            group
+        };
+        let (hiccups, stalling) = ([2, 25, 82], [3, 200, 202]);
+        assert!(blamed([hiccups, hiccups, stalling]).is_empty());
+        assert_eq!(blamed_in(limping(), [hiccups, hiccups, stalling]), [2]);
+        assert!(blamed_in(limping(), [stalling; 3]).is_empty());
+        assert!(blamed_in(limping(), [hiccups; 3]).is_empty());
     }
 
     #[test]

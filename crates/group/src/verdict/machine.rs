@@ -119,10 +119,15 @@ fn files(vitals: &Vitals) -> Option<Finding> {
     Some(Finding::failure(Code::Files, &text))
 }
 
+/// Whether the master has found that this machine keeps stalling, and that another does not.
+pub(super) fn is_limping(set: ReplicaSet, machine: &Machine) -> bool {
+    let both = set.master().zip(set.view.vitals(machine.id));
+    both.is_some_and(|(master, own)| master.health.vitals.limping.contains(&own.incarnation))
+}
+
 fn limping(set: ReplicaSet, machine: &Machine) -> Option<Finding> {
-    let (master, own) = (set.master()?, set.view.vitals(machine.id)?);
+    let master = set.master().filter(|_| is_limping(set, machine))?;
     let effect = match set.is_copy(machine.id) {
-        _ if !master.health.vitals.limping.contains(&own.incarnation) => return None,
         _ if master.me.id == machine.id => {
             let is_better = |it: &&Card| it.me.id != machine.id && !is_impaired(set.view, &it.me);
             let remedy = set
