@@ -167,6 +167,20 @@ def test_a_read_of_another_key_waits_for_no_disk(world):
     assert writer.read() == b"OK"
 
 
+def test_a_flush_of_a_spread_database_keeps_its_group_commit_after_a_failover(world):
+    master, entrance, _ = on_separate_disks(world, "shard", "--spread", 0)
+    connection, keys = entrance.raw(SETTLE), 3000
+    assert connection.command("MSET", *(f"key:{n // 2}" for n in range(2 * keys))) == b"OK"
+
+    def flush():
+        master.pause()
+        connection.send(encode("FLUSHDB"))
+        assert connection.read() == b"OK"
+
+    assert fsyncs_of([entrance], flush)[0] < keys / 5
+    assert connection.command("DBSIZE") == 0
+
+
 def full_syncs(machines):
     return sum(machine.log().count("Full resync from master") for machine in machines)
 

@@ -33,6 +33,10 @@ impl Session {
                 }
             }
         }
+        self.end_replay();
+    }
+
+    fn end_replay(&mut self) {
         if self.queue.is_empty() {
             self.pace = Pace::Pipelined;
         }
@@ -43,6 +47,8 @@ impl Session {
         let reply = match completion.merge.apply(self.scope(cx), replies, traits.is_write, random) {
             Merged::Reply(reply) => reply,
             Merged::Continue(plan) => {
+                // The step that was replayed has ended, so the next may run at full speed.
+                self.end_replay();
                 self.queue.carry(plan.merge.held_bytes());
                 self.enqueue(traits, plan, completion.change);
                 return self.queue.seal();
