@@ -13,13 +13,14 @@ from redis.retry import Retry
 
 from backup_support import Archive
 from harness import PATIENCE, PRODUCT, RELEASE, RELEASES, Writer, fill_with_everything, same_data, wait_until
-from node_support import Jobs, master_of, plan
+from node_support import Jobs, Machine, found, master_of, plan
 from shards_support import Shards
 from stored import contents
 from sync_support import SYNC, Ledger, others, replication, wait_healthy, wait_in_sync
 from test_cluster import build, cluster_client, members, node_id, wait_whole
 from test_migration import lost_on
 from test_node import ACCEPTED, REFUSED, plain, wait_logins
+from test_secrets import saved
 
 pytestmark = [
     pytest.mark.full,
@@ -294,3 +295,16 @@ def test_a_whole_database_is_flushed_on_replicas_of_the_last_release(world):
     shards.settle()
     shards.group("verify")
     assert "Full resync from master" in away.log_since(mark) and "CRITICAL" not in away.log()
+
+
+def test_an_upgraded_group_refuses_a_machine_of_the_last_release(world):
+    """That machine would send its secrets to whoever has a peer's address."""
+    machines = found(world)
+    wait_until(lambda: all(saved(it)["roster"].get("needs_proofs") for it in machines), "proofs are required")
+    old = Machine(world)
+    old.kind, old.peers = RELEASE, machines
+    old.start()
+    wait_until(lambda: "must be upgraded too" in old.log(), "the refusal")
+    assert machines[0].status()["copies"] == len(saved(machines[0])["roster"]["machines"]) == 3
+    old.end()
+    master_of([*machines, start_upgraded(old)])
