@@ -185,7 +185,9 @@ impl Restore {
             return Ok(live.settings.as_ref().map(|it| it.0.clone()));
         }
         let mut settings = state.extras.settings.as_deref().map(Settings::parse).transpose()?;
-        if let (Source::Archive(source), Users::Newest) = (&self.source, users) {
+        if let (Source::Archive(source), Users::Newest) = (&self.source, users)
+            && !matches!(self.moment, Moment::Newest)
+        {
             let newest = archived::newest_users(source, self.moment, self.filter.db.map(|it| it.0));
             let newest = newest.context("nothing was written: cannot read the newest users. --with-old-users takes those of the restored point")?;
             if let Some(users) = newest {

@@ -43,11 +43,14 @@ pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
         let has_follower = index.writer.lease_ms > 0 || index.newest() > Some(now - HANDOVER_MS);
         let may_mistake_flush =
             matches!(moment, Moment::BeforeFlush(None)) && has_follower && is_behind;
-        if !is_coming && !may_mistake_flush {
+        let may_lack_writes = matches!(moment, Moment::Newest)
+            && index.writer.is_running(time::now())
+            && began.elapsed() < CATCH_UP;
+        if !is_coming && !may_mistake_flush && !may_lack_writes {
             break;
         }
         ensure!(
-            is_coming || began.elapsed() < CATCH_UP,
+            is_coming || !may_mistake_flush || began.elapsed() < CATCH_UP,
             "the target is ahead of its archive (newest point: {}), which may lack the last flush. Let the follower catch up, or choose a flush from `redoubt backup list` with --before-flush=N",
             index.newest().map_or("none".into(), show)
         );
