@@ -104,12 +104,14 @@ impl Draft {
         bases.all(|base| !self.broken.contains(&base.id)).then_some(point.time)
     }
 
-    /// The offset from which a later writer would have to read an acquired chain's stream.
+    /// A machine that has an acquired chain's stream from this offset on lets a later writer continue the committed chain.
     pub fn archived_offset(&self, id: Id, committed: &Index) -> u64 {
         let chain = self.chain(id);
         let Some(stored) = committed.chain(id) else { return chain.snapshots[0].offset };
         let new_cuts = chain.cuts.iter().filter(|cut| !stored.cuts.contains(cut));
-        new_cuts.map(|cut| cut.offset).fold(stored.position.offset, u64::min)
+        let offset = new_cuts.map(|cut| cut.offset).fold(stored.position.offset, u64::min);
+        // A machine whose copy begins exactly at a change of master has never heard of the committed replication ID.
+        offset.saturating_sub(u64::from(stored.position.replid != chain.position.replid))
     }
 
     /// Bytes of closed segments.
