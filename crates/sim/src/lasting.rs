@@ -97,7 +97,9 @@ impl Plan {
 
         let begun_us = world.now_us();
         let mut lapse_us = begun_us;
-        while group.world().now_us() - lapse_us < (STEADY_MS + self.down_after_ms) * 1000 {
+        while group.world().now_us() - lapse_us < (STEADY_MS + self.down_after_ms) * 1000
+            && group.world().is_clean()
+        {
             if let Err(why) =
                 others.iter().try_for_each(|host| self.check(group, *host, victim, &machine))
             {

@@ -3,87 +3,60 @@
 //! 1. Each term has one writer, terms only grow, and no object is overwritten. The group keeps its series.
 //! 2. A moment that is called exact restores to the clients' history, and the newest point has every write.
 //! 3. A restorable moment stays so until it expires.
-//! 4. A gap arises only if no member of some replica set has kept its log, and the verdict reports it.
+//! 4. Each gap has a [permitted cause](super::gaps), and the verdict reports it.
+//! 5. A machine never [understates](super::unarchived) the log that the archive lacks.
 
-use super::Backup;
+use super::{Backup, gaps, unarchived};
 use crate::history::{Data, Outcome};
-use crate::{HostId, Program, World};
+use crate::{Program, World};
 use backup::audit::{self, Gap, Index};
-use group::wire::{Code, ShardId};
+use group::wire::Code;
 use os::time::{SystemTime, UNIX_EPOCH};
 use service::Service;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Unix milliseconds at the start of a simulation.
-const START_MS: i64 = 1_700_000_000_000;
+pub(super) const START_MS: i64 = 1_700_000_000_000;
 const CATCH_UP_MS: u64 = 90_000;
-/// A shard that has given its last slots away keeps its machines for up to this long.
-const RELEASE_MS: i64 = 5000;
 /// Random moments that are restored, beside the ends of each span.
 const MOMENTS: usize = 6;
 
-/// The machines that count as copies, each with its shard.
-type Members = BTreeMap<HostId, Option<ShardId>>;
-
 #[derive(Default)]
 pub struct Seen {
-    index: Index,
+    pub(super) index: Index,
     /// The newest point of each generation.
     points: BTreeSet<i64>,
     gaps: Vec<Gap>,
-    /// Every gap that an index has had, with that index and the true time. They are judged at the end.
-    sightings: Vec<(Gap, Index, i64)>,
-    /// Each change of the members, with its true time.
-    members: Vec<(i64, Members)>,
+    pub(super) evidence: gaps::Evidence,
+    pub(super) reached: unarchived::Reached,
     /// Shortly before a clock was first wrong. Later times need not be true.
-    stepped_at: Option<i64>,
+    pub(super) stepped_at: Option<i64>,
 }
 
-fn true_time(us: u64) -> i64 {
+pub(super) fn true_time(us: u64) -> i64 {
     START_MS + (us / 1000) as i64
 }
 
-/// Whether a gap ends with the first snapshot of a shard that took its slots from one that was followed throughout.
-fn awaits_new_shard(gap: Gap, index: &Index) -> bool {
-    let mut new = index.chains.iter().filter(|chain| chain.start() == gap.to + 1);
-    new.any(|new| {
-        let lasting = index.chains.iter().filter(|chain| chain.end() > gap.to);
-        let mut before = lasting.filter_map(|chain| chain.claims_around(gap.from - 1));
-        before.any(|[it, _]| new.claims.first().is_some_and(|own| own.slots.overlaps(&it.slots)))
-    })
-}
-
-/// Whether a gap lasts from the end of a shard's chain until shards that were followed throughout have all its slots.
-fn ends_drained_shard(gap: Gap, index: &Index) -> bool {
-    let chains = || index.chains.iter();
-    chains().any(|chain| chain.end() == gap.from - 1)
-        && chains().all(|chain| !(gap.from..=gap.to + 1).contains(&chain.start()))
-}
-
 impl World {
-    fn backup_state(&self) -> &Backup {
+    pub(super) fn backup_state(&self) -> &Backup {
         self.archive.as_ref().expect("the scene has a backup")
     }
 
     pub(super) fn observe_backup(&mut self) {
         let Some(mut backup) = self.archive.take() else { return };
-        self.observe_machines(&mut backup.seen);
-        self.observe_index(&mut backup).unwrap_or_else(|why| self.violation(why));
+        self.observe_clocks(&mut backup.seen);
+        (self.observe_index(&mut backup))
+            .and_then(|()| self.check_unarchived(&backup.seen.reached))
+            .unwrap_or_else(|why| self.violation(why));
+        self.observe_machines(&mut backup);
         self.archive = Some(backup);
     }
 
-    fn observe_machines(&self, seen: &mut Seen) {
+    fn observe_clocks(&self, seen: &mut Seen) {
         let (now, hosts) = (true_time(self.now_us()), self.hosts(Program::Machine));
         let clock = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if hosts.iter().any(|it| (self.sim.on(*it, clock).as_millis() as i64).abs_diff(now) > 1) {
             seen.stepped_at.get_or_insert(now - 1000);
-        }
-        let members = Members::from_iter(hosts.into_iter().filter_map(|host| {
-            let card = self.sim.inspect(host, Service::card).filter(|it| it.health.is_copy())?;
-            Some((host, card.me.shard()))
-        }));
-        if seen.members.last().is_none_or(|last| last.1 != members) {
-            seen.members.push((now, members));
         }
     }
 
@@ -101,74 +74,14 @@ impl World {
             return Err(format!("the group has begun a second series: {index:?}"));
         }
         for gap in index.gaps().into_iter().filter(|gap| !seen.gaps.contains(gap)) {
-            seen.sightings.push((gap, index.clone(), true_time(self.now_us())));
+            seen.evidence.sightings.push((gap, index.clone(), true_time(self.now_us())));
         }
         // The shards of a newest point may end at different times, and no time names such a point.
         let newest = index.newest().filter(|it| index.point(*it).is_some());
         seen.points.extend(newest.filter(|_| seen.stepped_at.is_none()));
+        seen.reached.note(&index);
         (seen.gaps, seen.index) = (index.gaps(), index);
         Ok(())
-    }
-
-    fn judge_gaps(&mut self) -> Result<(), String> {
-        let seen = &self.backup_state().seen;
-        let causes = seen.sightings.iter().map(|(gap, index, seen_at)| {
-            let unseen = || awaits_new_shard(*gap, index).then_some("a new shard had no snapshot yet");
-            let drained = || ends_drained_shard(*gap, index).then_some("a shard gave its last slots away");
-            self.cause_of(*gap, *seen_at, seen).or_else(unseen).or_else(drained).ok_or_else(|| {
-                let (from, to) = (gap.from - START_MS, gap.to - START_MS);
-                format!("the archive has a gap from {from} to {to} ms, although the log was kept: {index:?}")
-            })
-        });
-        for cause in causes.collect::<Result<Vec<_>, _>>()? {
-            self.report.count(&format!("gaps in the archive: {cause}"), 1);
-        }
-        Ok(())
-    }
-
-    fn cause_of(&self, gap: Gap, seen_at: i64, seen: &Seen) -> Option<&'static str> {
-        let is_true = |time: &i64| (START_MS..=seen_at).contains(time);
-        let from = Some(gap.from).filter(is_true).or(seen.stepped_at)?;
-        let to = Some(gap.to).filter(is_true).unwrap_or(seen_at);
-        // A card is a moment behind its data node.
-        let lines =
-            || self.log.iter().filter(|it| (from - 500..=to).contains(&true_time(it.at_us)));
-        if lines().any(|it| it.text.starts_with("+possible-loss")) {
-            return Some("an announced loss");
-        }
-        let has_synced = |host: HostId| {
-            lines().any(|it| it.host == Some(host) && it.text.starts_with("Full resync from"))
-        };
-        // A rewritten AOF begins with no more of the log than the backlog's size.
-        let has_cut_log = |host: HostId| {
-            let mut later = lines().filter(|it| it.host == Some(host));
-            self.backup_state().has_small_backlog
-                && later.any(|it| it.text.starts_with("Background AOF rewrite finished"))
-                && later.any(|it| it.text.starts_with("The AOF ends at"))
-        };
-        // An AOF whose last write a crash has cut short gives no position in the log.
-        let has_torn_aof = |host: HostId| {
-            let mut own = lines().filter(|it| it.host == Some(host));
-            own.any(|it| it.text.ends_with("because aof-load-truncated is enabled"))
-        };
-        let has_kept_log = |host| !has_synced(host) && !has_cut_log(host) && !has_torn_aof(host);
-        let at = |time| seen.members.partition_point(|it| it.0 <= time).saturating_sub(1);
-        let (before, after) = (&seen.members[at(from)].1, &seen.members[at(to + 500)].1);
-        let last = &seen.members[at(to + RELEASE_MS)].1;
-        let lasts = |shard: &Option<ShardId>| {
-            shard.is_none() || [before, last].iter().all(|all| all.values().any(|it| it == shard))
-        };
-        let has_holder = |shard: &Option<ShardId>| {
-            let stays = |host: &HostId| before[host] == *shard && after.get(host) == Some(shard);
-            lasts(shard) && before.keys().any(|host| stays(host) && has_kept_log(*host))
-        };
-        let mut shards = seen.members[at(from)..=at(to + 500)].iter().flat_map(|it| it.1.values());
-        let lost = shards.find(|shard| !has_holder(shard))?;
-        Some(if lasts(lost) {
-            "full syncs, rewrites or torn AOFs"
-        } else {
-            "a shard began or ended"
-        })
     }
 
     /// Repairs the store, and waits until the archive has reached the present.

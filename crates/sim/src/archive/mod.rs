@@ -1,7 +1,9 @@
 //! `--backup-to` for simulated machines: each runs the real follower, and all share a store that has faults of its own.
 
 mod check;
+mod gaps;
 mod store;
+mod unarchived;
 
 pub use store::Fault;
 
@@ -23,8 +25,6 @@ pub struct Backup {
     options: FollowOptions,
     /// The store has a fault now and then.
     is_unreliable: bool,
-    /// The backlog is smaller than what the clients write during a store's fault.
-    has_small_backlog: bool,
     seen: check::Seen,
 }
 
@@ -82,11 +82,23 @@ impl World {
             is_of_machine: true,
             ..FollowOptions::new(bucket.location().clone())
         };
-        let backlog = pick(prng, &["16kb", "1mb"]);
-        let arguments = format!(" --backup-to {} --repl-backlog-size {backlog}", options.location);
+        // The small backlog is less than what the clients write during a store's fault.
+        let arguments = format!(
+            " --backup-to {} --repl-backlog-size {} --aof-use-rdb-preamble {}",
+            options.location,
+            pick(prng, &["16kb", "1mb"]),
+            pick(prng, &["yes", "yes", "no"]),
+        );
         let (is_unreliable, seen) = (prng.chance(70), check::Seen::default());
-        let has_small_backlog = backlog == "16kb";
-        self.archive = Some(Backup { bucket, options, is_unreliable, has_small_backlog, seen });
+        let rewrite_percent = pick(prng, &[0, 10, 40]);
+        self.archive = Some(Backup { bucket, options, is_unreliable, seen });
+        self.every(1000, move |world| {
+            for host in world.hosts(Program::Machine) {
+                if world.prng.chance(rewrite_percent) {
+                    world.rewrite_aof(host);
+                }
+            }
+        });
         self.every(200, World::observe_backup);
         self.every(4000, |world| {
             if world.archive.as_ref().is_some_and(|it| it.is_unreliable) && world.prng.chance(60) {
@@ -100,6 +112,25 @@ impl World {
     pub(crate) fn follower_for(&self, host: HostId) -> Option<Setup> {
         let Backup { bucket, options, .. } = self.archive.as_ref()?;
         Some(Setup(bucket.clone(), FollowOptions { host: self.sim.name(host), ..options.clone() }))
+    }
+
+    /// Asks a machine for a rewrite, if it runs.
+    fn rewrite_aof(&self, host: HostId) {
+        let node = self.sim.inspect(host, Service::node).flatten();
+        node.inspect(|node| node.aof().schedule_rewrite(true));
+    }
+
+    /// Returns once each of these machines has finished a rewrite.
+    pub(crate) fn rewrite_aofs(&mut self, hosts: &[HostId]) -> Result<(), String> {
+        let first = self.log.len();
+        hosts.iter().for_each(|host| self.rewrite_aof(*host));
+        let has_finished = |world: &World, host: &HostId| {
+            let mut lines = world.log[first..].iter().filter(|it| it.host == Some(*host));
+            lines.any(|it| it.text.starts_with("Background AOF rewrite finished"))
+        };
+        let have_finished =
+            self.run_until(20_000, |world| hosts.iter().all(|host| has_finished(world, host)));
+        have_finished.then_some(()).ok_or("an AOF is not rewritten".into())
     }
 
     pub(crate) fn any_store_fault(&mut self) -> Fault {

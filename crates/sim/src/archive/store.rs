@@ -55,6 +55,10 @@ impl Bucket {
         Arc::new(Bucket { is_observed: true, ..self.clone() })
     }
 
+    pub fn has_fault(&self) -> bool {
+        self.state().fault.is_some()
+    }
+
     pub fn set_fault(&self, fault: Option<Fault>) {
         self.state().fault = fault;
     }

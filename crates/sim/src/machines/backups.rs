@@ -1,7 +1,8 @@
-//! What a group goes through for the sake of its backup: restarts while the store fails, and wrong clocks.
+//! What a group goes through for the sake of its backup: changes of master, rewrites and restarts while the store fails, and wrong clocks.
 
 use super::Scene;
 use super::faults::Fault;
+use crate::archive;
 use crate::chaos::pick;
 
 impl Scene {
@@ -11,28 +12,54 @@ impl Scene {
         self.hosts.clone().into_iter().for_each(|host| self.configure(host));
     }
 
-    /// Restarts each machine so often, one at a time.
-    pub(super) fn restart_during_outage(&mut self, rounds: usize) -> Result<(), String> {
+    /// Gives the store a fault. Meanwhile the group goes through `strain`, and then restarts.
+    pub(super) fn restart_during_outage(
+        &mut self,
+        fault: archive::Fault,
+        strain: impl FnOnce(&mut Scene) -> Result<(), String>,
+    ) -> Result<(), String> {
         self.world.wait_for_archive()?;
-        let fault = self.world.any_store_fault();
         self.world.set_store_fault(Some(fault));
         self.world.report.count("rolling restarts during a store's fault", 1);
-        for host in self.hosts.repeat(rounds) {
+        strain(self)?;
+        self.restart_each()?;
+        self.world.set_store_fault(None);
+        Ok(())
+    }
+
+    /// One at a time, so the master changes too.
+    pub(super) fn restart_each(&mut self) -> Result<(), String> {
+        for host in self.hosts.clone() {
             self.pause(1500);
             self.world.terminate(host);
             self.wait_for_exit(&[host])?;
             self.start_all();
             self.wait_until_whole()?;
         }
-        self.world.set_store_fault(None);
         Ok(())
+    }
+
+    /// Up to two faults, and mostly a rewrite of every AOF.
+    fn fail_and_rewrite(&mut self) -> Result<(), String> {
+        use Fault::*;
+        for _ in 0..self.world.prng.below(3) {
+            self.pause(1500);
+            let kinds = [Switchover, Switchover, Crash, Recreate, Replace];
+            let fault = pick(&mut self.world.prng, &kinds);
+            self.inject(fault)?;
+            self.wait_until_whole()?;
+        }
+        if self.world.prng.chance(60) { self.world.rewrite_aofs(&self.hosts) } else { Ok(()) }
     }
 
     /// Begins and ends with a whole group.
     pub(super) fn strain_backup(&mut self) -> Result<(), String> {
         match self.world.prng.below(4) {
-            0 => self.restart_during_outage(1),
-            1 => {
+            0 | 1 => {
+                let fault = self.world.any_store_fault();
+                self.restart_during_outage(fault, Scene::fail_and_rewrite)
+            }
+            2 => {
                 let by_ms = pick(&mut self.world.prng, &[7_200_000, 7_200_000, -7_200_000]);
                 self.world.step_all_clocks(by_ms);
                 self.pause(4000);
@@ -51,6 +78,7 @@ impl Scene {
 mod tests {
     use super::*;
     use crate::archive::Fault::Down;
+    use service::Service;
 
     /// Runs `strain` on a group whose archive is up to date, and returns the number of gaps.
     fn gaps_after(seed: u64, strain: impl FnOnce(&mut Scene) -> Result<(), String>) -> u64 {
@@ -63,14 +91,62 @@ mod tests {
             .and_then(|()| scene.audit());
         result.unwrap_or_else(|why| scene.world.violation(why));
         scene.world.assert_clean();
-        scene.world.report.get("gaps in the archive: full syncs, rewrites or torn AOFs")
+        scene.world.report.get("gaps in the archive: full syncs or torn AOFs")
     }
 
     #[test]
     fn a_rolling_restart_during_a_stores_fault_leaves_no_gap() {
         for seed in crate::tests::seeds(2) {
-            assert_eq!(gaps_after(seed, |scene| scene.restart_during_outage(1)), 0);
+            let strain = |scene: &mut Scene| {
+                let fault = scene.world.any_store_fault();
+                scene.restart_during_outage(fault, |_| Ok(()))
+            };
+            assert_eq!(gaps_after(seed, strain), 0);
         }
+    }
+
+    #[test]
+    fn a_rewrite_after_changes_of_master_leaves_no_gap() {
+        for (seed, preamble) in [(1, "yes"), (2, "no")] {
+            let strain = |scene: &mut Scene| {
+                scene.arguments +=
+                    &format!(" --aof-use-rdb-preamble {preamble} --repl-backlog-size 16kb");
+                scene.hosts.clone().into_iter().for_each(|host| scene.configure(host));
+                scene.restart_each()?;
+                scene.restart_during_outage(Down, |scene| {
+                    scene.restart_each()?;
+                    scene.world.rewrite_aofs(&scene.hosts)
+                })
+            };
+            assert_eq!(gaps_after(seed, strain), 0);
+        }
+    }
+
+    #[test]
+    fn only_a_machine_with_all_of_the_unarchived_log_shows_its_size() {
+        let archived = |scene: &Scene, host| {
+            let stats = scene.world.sim.inspect(host, Service::node).flatten()?.log().stats();
+            Some(stats.offset - stats.unarchived()?)
+        };
+        let strain = |scene: &mut Scene| {
+            let [new, old, _] = scene.hosts[..] else { unreachable!("there are three") };
+            scene.world.set_store_fault(Some(Down));
+            scene.world.run_ms(3000);
+            scene.crash(new);
+            scene.world.wipe(new);
+            scene.start_all();
+            scene.wait_until_whole()?;
+            let expected = [None, Some(archived(scene, old).ok_or("the log is not kept")?)];
+            assert_eq!([new, old].map(|host| archived(scene, host)), expected);
+            scene.world.rewrite_aofs(&scene.hosts)?;
+            scene.restart_each()?;
+            assert_eq!([new, old].map(|host| archived(scene, host)), expected);
+            scene.world.wait_for_archive()?;
+            scene.world.run_ms(5000);
+            assert!(archived(scene, new).is_some());
+            Ok(())
+        };
+        assert_eq!(gaps_after(1, strain), 0);
     }
 
     #[test]

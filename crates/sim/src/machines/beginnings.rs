@@ -44,7 +44,8 @@ impl Scene {
             self.start_all();
             self.wait_until_whole()?;
             if count == 1 && self.world.archive.is_some() && self.world.prng.chance(30) {
-                self.restart_during_outage(2)?;
+                let fault = self.world.any_store_fault();
+                self.restart_during_outage(fault, Scene::restart_each)?;
             }
         }
         if self.world.prng.chance(30) {

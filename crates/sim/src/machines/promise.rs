@@ -137,7 +137,8 @@ impl Scene {
             if hosts.iter().any(|host| matches!(write(host), Value::Int(_))) {
                 return Ok(());
             }
-            if self.world.now_us() > deadline_us {
+            // Time stops at a violation.
+            if self.world.now_us() > deadline_us || !self.world.is_clean() {
                 return Err("the verdict was ok, and one failure has stopped the group".into());
             }
             self.world.run_ms(100);

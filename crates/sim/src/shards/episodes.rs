@@ -27,11 +27,13 @@ pub enum Episode {
     /// A fault hits while the machines renew the secrets with which they log in to the bus.
     Renew,
     Switchover,
+    /// While the backup's store is down, a master changes, and all machines rewrite their AOFs and restart.
+    StoreOutage,
 }
 
 use Episode::*;
-pub const ALL: [Episode; 9] =
-    [Resize, Wipe, Lose, Retire, ZoneOutage, Recreate, PowerCut, Renew, Switchover];
+pub const ALL: [Episode; 10] =
+    [Resize, Wipe, Lose, Retire, ZoneOutage, Recreate, PowerCut, Renew, Switchover, StoreOutage];
 
 impl Scene {
     pub(super) fn all(&self) -> Vec<HostId> {
@@ -235,7 +237,7 @@ impl Scene {
                 early.iter().for_each(|it| self.restart(it.0, 0));
                 let deadline_us = self.world.now_us() + super::RECOVERY_MS * 1000;
                 while let Err(why) = self.read_all(early[0].0) {
-                    if self.world.now_us() > deadline_us {
+                    if self.world.now_us() > deadline_us || !self.world.is_clean() {
                         return Err(format!("after a power cut, {why}"));
                     }
                     self.world.run_ms(200);
@@ -255,6 +257,16 @@ impl Scene {
                     self.command(|it| it.run(ops::AcceptLoss::default())).finish(&mut self.world);
                 expect_refusal(refused, "No shard is blocked")?;
                 self.command(move |it| it.switch_over(Some(&name))).finish(&mut self.world)?;
+            }
+            StoreOutage => {
+                self.world.wait_for_archive()?;
+                self.world.set_store_fault(Some(crate::archive::Fault::Down));
+                self.perform(Switchover)?;
+                self.settle()?;
+                self.world.rewrite_aofs(&self.all())?;
+                self.perform(Recreate)?;
+                self.settle()?;
+                self.world.set_store_fault(None);
             }
             Renew => {
                 self.command(|it| it.change_password("default", 0, || Ok(PASSWORD.into())));
