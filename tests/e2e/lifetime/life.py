@@ -65,7 +65,7 @@ class Life:
         self.machines.clear()
         for machine in [self.fleet.plan_machine(kind) for _ in range(count)]:
             machine.start()
-        if self.backups.series:
+        if self.backups.series and not self.fleet.source:
             self.machines[0].wait_log("start-empty", timeout=SETTLE)
             self.machines[0].group("start-empty", via="host")
         if self.fleet.source:
