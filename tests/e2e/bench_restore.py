@@ -1,6 +1,7 @@
-"""Measures the CPU of a restore and of a copy, each beside the plain way to move the same keys. Run it with `pytest -s`.
+"""Measures the CPU of a restore and of a copy, each beside the plain way to move the keys. Run it with `pytest -s`.
 
-A figure adds up the tool and the servers. The script that sends SCAN and MIGRATE is not counted. E2E_KEYS is the number of small keys.
+A figure adds up the tool and the servers. The script that sends SCAN and MIGRATE is not counted.
+E2E_KEYS is the number of small keys.
 """
 
 import os
@@ -56,7 +57,8 @@ def test_cpu_of_a_restore(world):
             return tool_seconds(tool("redis-cli"), "-p", target.port, "--pipe", stdin=file)
 
     def restore(target):
-        return tool_seconds(redoubt_binary(), "backup", "restore", source.dir / "dump.rdb", "--to", address(target), "--yes")
+        rdb = source.dir / "dump.rdb"
+        return tool_seconds(redoubt_binary(), "backup", "restore", rdb, "--to", address(target), "--yes")
 
     pipe(source)
     source.cmd("SAVE")
@@ -72,13 +74,14 @@ def test_cpu_of_a_copy(world, kind):
         if kind == "strings":
             ask_all(connection, [("SET", f"key:{number}", os.urandom(64)) for number in numbers])
         else:
-            ask_all(connection, [("ZADD", f"key:{number % SETS}", number / 7, f"member:{number}") for number in numbers])
+            ask_all(connection, [("ZADD", f"key:{it % SETS}", it / 7, f"member:{it}") for it in numbers])
 
     def migrate(target):
         cursor = 0
         while cursor != b"0":
             cursor, keys = connection.command("SCAN", cursor, "COUNT", 1000)
-            ask_all(connection, [("MIGRATE", target.ip, target.port, "", 0, 60_000, "COPY", "KEYS", *keys)] if keys else [])
+            if keys:
+                ask_all(connection, [("MIGRATE", target.ip, target.port, "", 0, 60_000, "COPY", "KEYS", *keys)])
         return 0
 
     def copy(target):

@@ -214,7 +214,7 @@ def test_a_killed_copy_can_be_run_again(world):
 
 
 class Provider:
-    """Relays requests to a server one by one. `edit` gets each command's name and the encoded reply, and returns another."""
+    """Relays requests to a server one by one. `edit` turns a command's name and encoded reply into a reply."""
 
     def __init__(self, world, server, edit):
         self.server, self.edit, self.listener = server, edit, socket.create_server(("127.0.0.1", 0))
@@ -236,7 +236,8 @@ class Provider:
                 return line + file.read(size + 2)
             return line + b"".join(message(file) for _ in range(size))
 
-        with contextlib.suppress(OSError), client, socket.create_connection((self.server.ip, self.server.port)) as inner:
+        inner = socket.create_connection((self.server.ip, self.server.port))
+        with contextlib.suppress(OSError), client, inner:
             requests, replies = client.makefile("rb"), inner.makefile("rb")
             while request := message(requests):
                 inner.sendall(request)
@@ -252,7 +253,7 @@ def test_a_source_whose_info_has_no_keyspace_is_copied(world, rules):
     for db in 0, 3:
         source.client(db=db).set("order", db)
     # The length of the reply stays.
-    url = Provider(world, source, lambda name, reply: re.sub(rb"Keyspace|db\d:", lambda it: b"x" * len(it[0]), reply)).url
+    url = Provider(world, source, lambda _, reply: re.sub(rb"Keyspace|db\d:", lambda it: b"x" * len(it[0]), reply)).url
     assert "Copied 1 key." in copy(url, target, "--db", 3)
     copy(url, target, "--replace")
     assert_equal([source], [target], (0, 3))
@@ -322,5 +323,5 @@ def test_a_copied_password_ends_with_its_overlap(world):
     source.run("password", "--of", "app", "--overlap", "40s", REDOUBT_NEW_PASSWORD="new-secret")
     assert "stays valid until" in copy(f"redis://:{PASSWORD}@{address(old)}", new, "--with-settings")
     assert new.cmd("ACL", "USERS") == ["app", "default"]
-    wait_until(lambda: "WRONGPASS" in str(new.at(new.port, "PING", login=["app", "old-secret"])), "it ends", RECOVERY, 1)
+    wait_until(lambda: "WRONGPASS" in str(new.at(new.port, "PING", login=["app", "old-secret"])), "its end", RECOVERY)
     assert new.at(new.port, "PING", login=["app", "new-secret"]) == "PONG"

@@ -60,7 +60,8 @@ def test_ids_arrive_after_their_jobs_on_every_master(world, bring, options):
     def work():
         with cluster_client(*nodes) as client:
             while not is_over.is_set():
-                taken = [client.lpop(it) for it in queues[:3]] + [job for it in queues[3:] for job, _ in client.zpopmin(it)]
+                taken = [client.lpop(it) for it in queues[:3]]
+                taken += [job for it in queues[3:] for job, _ in client.zpopmin(it)]
                 found.extend(client.exists(f"job:{job}") + client.exists(f"tags:{job}") for job in taken if job)
 
     worker = threading.Thread(target=work)
@@ -136,7 +137,8 @@ def test_keys_that_libraries_write_anew_are_no_failure(world, options):
     source, target = world.server("redis", HOSTED), world.server(PRODUCT)
     for server, number in (source, 1), (target, 2):
         run(
-            server, f"ZADD _kombu.binding_deadlines {number} celeryev", f"SADD _kombu.binding_permanent.celery {number}",
+            server, f"ZADD _kombu.binding_deadlines {number} celeryev",
+            f"SADD _kombu.binding_permanent.celery {number}",
             f"SET unacked_mutex {number}", f"SET stat:processed {number}", f"XADD bull:mail:events {number} f v",
             f"ZADD dramatiq:__heartbeats__ {number} worker-{number}", f"SADD rq:queues {number}",
         )

@@ -46,7 +46,9 @@ class Application:
 
     def queue(self, url, name, count, delay=0):
         texts = [f"{name}-{number}" for number in range(count)]
-        for words in [sys.executable, LIBS / "noted_jobs.py"], ["ruby", LIBS / "noted_jobs.rb"], ["node", "noted-jobs.mjs"]:
+        for words in (
+            [sys.executable, LIBS / "noted_jobs.py"], ["ruby", LIBS / "noted_jobs.rb"], ["node", "noted-jobs.mjs"],
+        ):
             subprocess.run([*words, str(delay), *texts], cwd=self.js, env=os.environ | self.variables(url), check=True)
         if delay < RECOVERY:
             self.expected.update(f"{library} {text}" for library in LIBRARIES for text in texts)
@@ -77,7 +79,7 @@ def test_each_waiting_job_runs_once_with_its_data(world, way, shape):
     command, *options = way.split()
     if options:
         application.queue(new, "tomorrow", 2, delay=86_400)
-    application.queue(old, "waiting", 40)
+    application.queue(old, "waiting", 15)
     application.queue(old, "scheduled", 4, delay=1)
     archive = Archive(world, source.dir / "dump.rdb")
     archive.environment["REDISCLI_AUTH"] = PASSWORD

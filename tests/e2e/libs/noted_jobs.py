@@ -1,6 +1,7 @@
-"""A job of Celery, RQ and Dramatiq that appends its argument to the file E2E_NOTES. Each library has its own database at E2E_SERVER.
+"""A job of Celery, RQ and Dramatiq that appends its argument to the file E2E_NOTES.
 
-As a program it queues jobs: noted_jobs.py SECONDS NOTE..., where each library puts its name before the notes.
+Each library has its own database at E2E_SERVER. As a program, this file queues jobs:
+noted_jobs.py SECONDS NOTE..., where each library puts its name before the notes.
 """
 
 import os
