@@ -125,3 +125,22 @@ impl Draft {
         (self.index.clone(), std::mem::take(&mut self.closed))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::archive::{Position, Snapshot};
+
+    #[test]
+    fn the_archived_offset_precedes_a_change_of_master_that_is_not_committed() {
+        let position = Position { replid: "a".into(), offset: 100, ..Position::default() };
+        let chain = Chain { position, snapshots: vec![Snapshot::default()], ..Chain::default() };
+        let committed = Index { chains: vec![chain], ..Index::default() };
+        let (mut draft, id) = (Draft::new(committed.clone(), 1000), Id::default());
+        assert!(draft.acquire(id));
+        assert_eq!(draft.archived_offset(id, &committed), 100);
+        draft.extend(id, |chain, _| chain.switch("b", 90));
+        assert_eq!(draft.archived_offset(id, &committed), 89);
+        assert_eq!(draft.archived_offset(id, &draft.index), 90);
+    }
+}
