@@ -272,14 +272,17 @@ def test_a_scan_that_hides_keys_fails_the_copy_before_anything_is_deleted(world)
 def test_a_target_that_loses_values_gets_no_jobs(world):
     source, target = world.server("redis", HOSTED), world.server("redis")
     source.cmd("HSET", "job:1", "data", 1), source.cmd("RPUSH", "jobs", 1)
+    # An idle BullMQ worker deletes this counter, which is no loss.
+    source.cmd("SET", "bull:mail:pc", 1)
 
     def lose(name, reply):
         if name == b"RESTORE":
-            target.cmd("DEL", "job:1")
+            target.cmd("DEL", "job:1", "bull:mail:pc")
         return reply
 
     relay = types.SimpleNamespace(ip="127.0.0.1", port=Provider(world, target, lose).listener.getsockname()[1])
-    assert '"job:1" is missing' in copy(source, relay, status=1) and not target.cmd("EXISTS", "jobs")
+    output = copy(source, relay, status=1)
+    assert "1 key differs" in output and '"job:1" is missing' in output and not target.cmd("EXISTS", "jobs")
 
 
 def test_a_copy_leaves_the_replicas_alone(world):

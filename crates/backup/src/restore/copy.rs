@@ -139,7 +139,8 @@ impl<'a> Check<'a> {
         let horizon = self.live.clocks().horizon();
         for item in state.items().filter(|it| !found.has(it.entry) && plan.is_new(it)) {
             let Step { item, role, stage, .. } = Step::new(state, item);
-            let is_used = role.is_shared() || role == Role::Transient;
+            // Even idle workers delete such keys.
+            let is_used = role.is_shared() || matches!(role, Role::Transient | Role::Counter);
             if stage <= last && !is_used && !horizon.may_be_gone(item.entry) {
                 missing.add_item(&item, "is missing");
             }
