@@ -102,7 +102,7 @@ def test_a_second_group_with_the_same_options_leaves_the_archive_to_its_owner(wo
     owner.start()
     archive.wait_current()
     assert "another group" not in owner.log() and is_whole(archive) and archive.list()["number"] == 1
-    owner.kill9()
+    owner.stop()
     archive.hand_over(second)
     archive.wait_current()
     owner.start().wait_log("is the archive of another group", timeout=RECOVERY)

@@ -42,7 +42,7 @@ pub fn run(archive: &Archive, mut servers: Servers, is_confirmed: bool) -> Resul
     Ok(())
 }
 
-/// The newest index, once the owner has added nothing for as long as `first` allows its writer.
+/// The newest index, once the owner's writer has stopped, or has added nothing for as long as the lease of `first`.
 fn wait_out_lease(archive: &Archive, first: &Index) -> Result<Index> {
     let (began, lease) = (Instant::now(), Duration::from_millis(first.writer.lease_ms));
     if !lease.is_zero() {
@@ -51,12 +51,18 @@ fn wait_out_lease(archive: &Archive, first: &Index) -> Result<Index> {
     loop {
         let index = archive.index()?;
         ensure!(
-            (&index.id, index.number(), index.newest())
-                == (&first.id, first.number(), first.newest()),
+            (&index.id, index.number()) == (&first.id, first.number()),
+            "nothing was changed, because the archive has just passed to the {}",
+            index.source
+        );
+        // The last commit of a follower that stops has a new point too.
+        let has_stopped = index.writer.lease_ms == 0;
+        ensure!(
+            has_stopped || index.newest() == first.newest(),
             "nothing was changed: the {} still backs itself up here. Stop that group, or take its backup's location away, first",
             index.source
         );
-        if index.writer.lease_ms == 0 || began.elapsed() >= lease {
+        if has_stopped || began.elapsed() >= lease {
             return Ok(index);
         }
         os::thread::sleep(POLL);
