@@ -83,6 +83,12 @@ impl Index {
         })
     }
 
+    /// Whether a chain has a time from before the end of its predecessor, so that one of their clocks was wrong.
+    pub(super) fn is_backdated(&self, chain: &Chain, time: i64) -> bool {
+        let mut earlier = self.chains.iter().filter(|it| it.id < chain.id && time <= it.end());
+        earlier.any(|it| self.backdated_successors(it).any(|later| later.id == chain.id))
+    }
+
     /// The gaps between the oldest point and the newest, by their ends.
     pub fn gaps(&self) -> Vec<Gap> {
         let (spans, newest) = (self.spans(), self.newest());
@@ -115,5 +121,22 @@ impl Index {
     /// Whether a chain's end only looks newer than that of a successor.
     pub(super) fn is_overdated(&self, chain: &Chain) -> bool {
         self.backdated_successors(chain).any(|later| later.end() < chain.end())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chain_that_began_under_a_slow_clock_is_exact_only_after_its_predecessors_end() {
+        let chain = |term, time, until, idle_ms| {
+            let snapshots = vec![Snapshot { time, ..Snapshot::default() }];
+            Chain { id: Id(term, 0), snapshots, until, idle_ms, ..Chain::default() }
+        };
+        let chains = vec![chain(1, 50_000, 60_000, 1000), chain(2, 10_000, 70_000, 0)];
+        let index = Index { chains, ..Index::default() };
+        let is_exact = |time| index.point(time).unwrap().is_exact;
+        assert_eq!([10_000, 55_000, 60_001].map(is_exact), [false, false, true]);
     }
 }

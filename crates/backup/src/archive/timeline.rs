@@ -143,6 +143,7 @@ impl Index {
             table.push((0, vec![0]));
         }
         is_exact &= parts.iter().all(|part| part.time == time && !part.is_inexact());
+        is_exact &= !parts.iter().any(|part| self.is_backdated(part.chain, time));
         Some(Point { time, parts, holders: table, is_exact, is_repeated })
     }
 
