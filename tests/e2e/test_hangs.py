@@ -128,13 +128,15 @@ def test_keys_gives_others_of_its_worker_their_turn(world):
     client, other = node.raw(timeout=PATIENCE * 6), node.raw()
 
     other.command("PING"), client.command("PING")
-    walks = 20
-    client.send(encode("KEYS", "*9*9*9*9*9*9*") * walks + encode("GET", "other"))
-    answered = 0
-    while not other.command("INFO", "commandstats").count(b"cmdstat_get:"):
-        answered = other.command("INCR", "other")
-    assert [client.read() for _ in range(walks)] == [[]] * walks
-    assert answered >= int(client.read()) > walks, "more turns than there are gaps between the walks"
+    # KEYS holds every key, to see one moment, but not the worker.
+    walks, answered = 20, 0
+    for _ in range(walks):
+        client.send(encode("KEYS", "*9*9*9*9*9*9*"))
+        while not select.select([client.socket], [], [], 0)[0]:
+            assert other.command("PING") == b"PONG"
+            answered += 1
+        assert client.read() == []
+    assert answered > 3 * walks, "more turns than there are gaps between the walks"
     # In a transaction it is alone.
     assert [client.command(*words) for words in (("MULTI",), ("KEYS", "other"), ("EXEC",))][-1] == [[b"other"]]
     client.close()
@@ -171,9 +173,11 @@ def test_sort_gives_others_of_its_worker_their_turn(world):
         client.send(encode("SORT", "list", *options))
         answered = 0
         while not select.select([client.socket], [], [], 0)[0]:
-            # The key itself is free, too.
-            assert other.command("RPUSH", "list", "500000") == 1_000_001
-            assert other.command("RPOP", "list") == b"500000"
+            assert other.command("PING") == b"PONG"
+            # The key itself is free too, unless the SORT reads other keys, which it must see at one moment.
+            if "BY" not in options:
+                assert other.command("RPUSH", "list", "500000") == 1_000_001
+                assert other.command("RPOP", "list") == b"500000"
             answered += 1
         reply = client.read()
         assert len(reply) in (1_000_000, 1_000_001) and reply[:2] == first and answered > 10, (options, answered)

@@ -135,7 +135,8 @@ def test_a_redis_at_the_only_address_gets_no_password_from_group_or_an_empty_mac
         assert watcher.command("AUTH", PASSWORD) == b"OK"
 
     def logins():
-        return [[line for line in text(it.command("INFO", "commandstats")).split() if "_auth:" in line] for it in watchers]
+        lines = [text(it.command("INFO", "commandstats")).split() for it in watchers]
+        return [[line for line in own if "_auth:" in line] for own in lines]
 
     before = logins()
     for peer, words in (server, "not a Sentinel port"), (sentinel, "not one of `redoubt node`"):
