@@ -127,7 +127,7 @@ def test_keys_gives_others_of_its_worker_their_turn(world):
     node.cmd("DEBUG", "POPULATE", 300_000, "key", 8, timeout=PATIENCE * 6)
     client, other = node.raw(timeout=PATIENCE * 6), node.raw()
 
-    other.command("PING"), client.command("PING")
+    other.command("SET", "other", 1), client.command("PING")
     # KEYS holds every key, to see one moment, but not the worker.
     walks, answered = 20, 0
     for _ in range(walks):
