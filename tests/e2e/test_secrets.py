@@ -123,7 +123,9 @@ def test_a_stranger_in_an_outdated_list_of_addresses_learns_no_secret(world, sha
     router = Router(world, *layout, REDOUBT_ROUTER_PASSWORD=PASSWORD)
     client = Raw(router.ip, router.port, SETTLE)
     assert client.command("AUTH", PASSWORD) == b"OK" and client.command("INCR", "n") == 1
-    assert stranger.knows([PASSWORD]) == []
+    mistyped = PASSWORD[:-1] + "#"
+    assert "refuses the login" in group("status", code=1, REDOUBT_PASSWORD=mistyped, REDOUBT_PEERS=",".join(listed))
+    assert stranger.knows([PASSWORD, mistyped]) == []
 
 
 def test_a_redis_at_the_only_address_gets_no_password_from_group_or_an_empty_machine(world):

@@ -134,6 +134,9 @@ pub struct Exceptions {
 impl Options {
     /// Finds out from all seeds at once whether proofs are required, and sends no password. It waits until one seed says so, most
     /// seeds have turned out to be other servers, or all have answered or failed.
+    ///
+    /// Machines cannot prove a mistyped password, which may still give the right one away. So proofs are also required if some
+    /// seed may be a stranger, and the machines that know none of the logins are at least as many as the other servers.
     pub fn ask_seeds(&self, seeds: &[Address], logins: &[Login]) {
         if self.proofs.are_required() || logins.is_empty() {
             return;
@@ -143,18 +146,21 @@ impl Options {
         // Nobody could speak against the only seed.
         for seed in seeds.into_iter().filter(|_| count > 1) {
             let (options, logins, answers) = (self.clone(), logins.to_vec(), answers.clone());
-            let ask =
-                move || _ = answers.send(options.is_other_server(&seed, &logins).unwrap_or(false));
+            let ask = move || _ = answers.send(options.challenge(&seed, &logins).ok());
             // A seed for which there is no thread counts as silent.
             _ = os::thread::Builder::new().name("proof".into()).spawn(ask);
         }
         drop(answers);
-        let mut others = 0;
+        let (mut others, mut refusing) = (0, 0);
         while !self.proofs.are_required()
             && others <= count / 2
-            && let Ok(is_other) = received.recv()
+            && let Ok(verdict) = received.recv()
         {
-            others += usize::from(is_other);
+            others += usize::from(matches!(verdict, Some(Verdict::Unsupported(_))));
+            refusing += usize::from(verdict == Some(Verdict::Mismatch));
+        }
+        if (others.max(1)..count).contains(&refusing) {
+            self.proofs.require();
         }
     }
 
@@ -163,16 +169,17 @@ impl Options {
         self.ask_seeds(seeds, &self.logins(None, crate::Trust::Full, true));
     }
 
-    fn is_other_server(&self, seed: &Address, logins: &[Login]) -> std::io::Result<bool> {
-        let (mut client, _) = self.connect(seed)?;
+    /// The result is [`Verdict::Mismatch`] only if it is that for every login.
+    fn challenge(&self, seed: &Address, logins: &[Login]) -> std::io::Result<Verdict> {
+        let (mut client, mut result) = (self.connect(seed)?.0, Verdict::Mismatch);
         for login in logins {
             match self.proofs.ask(&mut client, login)? {
-                Verdict::Unsupported(_) => return Ok(true),
-                Verdict::Proven { .. } => break,
-                Verdict::Open | Verdict::Mismatch => {}
+                Verdict::Mismatch => {}
+                Verdict::Open => result = Verdict::Open,
+                verdict => return Ok(verdict),
             }
         }
-        Ok(false)
+        Ok(result)
     }
 
     /// Logs in at any server, with a proof if those are required. Returns the reply to AUTH, or an error in its form.
