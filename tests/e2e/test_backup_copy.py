@@ -153,6 +153,28 @@ def test_a_merge_adds_each_job_once_although_the_source_changes(world):
     assert target.cmd("RPOP", "jobs", 9) == ["late"]
 
 
+@pytest.mark.parametrize("options", [[], ["--merge"]])
+def test_a_copy_without_a_record_undoes_no_logout(world, options):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    source.cmd("MSET", *(word for at in range(4) for word in (f"session:{at}", at)))
+    copy(source, target)
+    assert_equal([source], [target])
+    target.cmd("DEL", "session:0")
+    source.cmd("SET", "session:late", 1)
+    assert '"session:0" is missing' in copy(source, target, *options, status=1) and target.cmd("DBSIZE") == 3
+    copy(source, target, "--match", "session:late")
+    assert sorted(target.cmd("KEYS", "*")) == ["session:1", "session:2", "session:3", "session:late"]
+
+
+def test_a_failed_copy_without_jobs_goes_on_and_undoes_no_logout(world):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    source.cmd("MSET", "session:0", 0, "session:1", 1, "session:2", 2)
+    copy(source, target, status=1, meanwhile=lambda: source.cmd("SET", "session:late", 1))
+    target.cmd("DEL", "session:0")
+    assert "Left out 1 key" in copy(source, target)
+    assert sorted(target.cmd("KEYS", "*")) == ["session:1", "session:2", "session:late"]
+
+
 def test_a_refusal_writes_nothing(world):
     source, target = world.server("redis", HOSTED), world.server(PRODUCT, "maxmemory 5mb")
     source.cmd("SETRANGE", "k", 10 << 20, "x")

@@ -145,9 +145,13 @@ impl<'a> Plan<'a> {
     ) -> Result<Plan<'a>> {
         let mut plan = Plan::of_target(pipeline, state, terms)?;
         let mut loads = Vec::from_iter(pipeline.lanes.iter().map(|_| Load::default()));
-        let has_known = plan.add_new(pipeline, state, target, &mut loads)?;
+        let mut overlap = Overlap::default();
+        let has_known = plan.add_new(pipeline, state, target, &mut loads, &mut overlap)?;
         if has_known {
-            plan.add_known(pipeline, state, target, &mut loads)?;
+            plan.add_known(pipeline, state, target, &mut loads, &mut overlap)?;
+        }
+        if state.is_live && !terms.is_resumed && plan.record.digests.is_empty() {
+            overlap.refuse_repeated_copy()?;
         }
         plan.steps.sort_by_key(|step| (step.stage, step.item.db));
         plan.missing = loads.iter().map(|load| load.missing.0).sum();
@@ -198,6 +202,7 @@ impl<'a> Plan<'a> {
         state: &'a State,
         target: &Target,
         loads: &mut [Load<'a>],
+        overlap: &mut Overlap,
     ) -> Result<bool> {
         let (mut has_known, mut has_jobs, mut has_library) = (false, false, false);
         for item in state.items() {
@@ -214,6 +219,9 @@ impl<'a> Plan<'a> {
                 self.steps.extend((step.role == Role::Counter).then_some(step));
                 continue;
             }
+            if step.role == Role::Other {
+                overlap.missing.add_item(&step.item, "is missing");
+            }
             let load = &mut loads[pipeline.lane_of(&step.item.key)?];
             load.add(&step.item, target.bytes(step.item.entry), self.present.has(step.item.entry));
             if !step.is_bulk() {
@@ -226,7 +234,7 @@ impl<'a> Plan<'a> {
             () if is_merge || self.record.is_kept || (has_jobs && has_library) => {
                 Some(Lifetime::Kept)
             }
-            () => has_jobs.then_some(Lifetime::Temporary),
+            () => (has_jobs || state.is_live).then_some(Lifetime::Temporary),
         };
         self.recorder = Recorder::new(&self.record, lifetime, is_merge);
         Ok(has_known)
@@ -239,6 +247,7 @@ impl<'a> Plan<'a> {
         state: &'a State,
         target: &Target,
         loads: &mut [Load<'a>],
+        overlap: &mut Overlap,
     ) -> Result<()> {
         let (mut refilled, mut displaced) = (Keys::default(), Keys::default());
         for db in state.databases() {
@@ -267,6 +276,8 @@ impl<'a> Plan<'a> {
                     }
                     if finding.wanted.is_empty() {
                         self.deleted += u64::from(!is_present);
+                        let is_equal = is_present && finding.conflict.is_none();
+                        overlap.equal += u64::from(is_equal && state.role(&item) == Role::Other);
                         continue;
                     }
                     let share = finding.wanted.iter().filter(|it| **it).count();
@@ -348,6 +359,28 @@ impl<'a> Plan<'a> {
 
     pub fn is_alive(&self, entry: &Entry) -> bool {
         is_alive(entry, self.terms.now)
+    }
+}
+
+/// The source's keys that belong to no job library, by what the target has of them.
+#[derive(Default)]
+struct Overlap {
+    equal: u64,
+    missing: Keys,
+}
+
+impl Overlap {
+    /// A complete copy without jobs makes the target equal to the source, so it leaves no record. Its only trace is its keys.
+    fn refuse_repeated_copy(&self) -> Result<()> {
+        ensure!(
+            self.missing.count == 0 || self.equal < self.missing.count,
+            "the target has {} of the source already, as after an earlier copy. It lacks {}, which the application may have deleted since:\n{}\n\
+             --match copies the ones that you want. If the target is not in use yet, --replace makes it equal to the source.",
+            stdx::plural(self.equal, "key"),
+            self.missing.count,
+            self.missing
+        );
+        Ok(())
     }
 }
 
