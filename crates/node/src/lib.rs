@@ -6,119 +6,89 @@
 //! side: what the node needs of them it asks of a [`Host`], and other workers' connections are
 //! reached only through [`Mailbox`]es. See `ARCHITECTURE.md` for the path of a write.
 
-mod access;
-mod aof;
-mod aof_group;
-mod aof_times;
-mod apply;
-mod backup;
-mod bgsave;
-mod block;
-mod carry;
-mod client;
-mod client_memory;
-mod cluster;
-pub mod command;
-pub mod connection;
-mod data_plane;
-mod digest_marker;
-mod evict;
-mod exec;
-mod expiry;
-mod export;
-mod gate;
-pub mod group_settings;
-mod health;
-mod host;
-mod hot_keys;
-mod import;
-mod mailbox;
-pub mod managed;
-mod memory;
-mod migrate;
-mod module_types;
-mod monitors;
-mod moves;
-mod node;
-mod notify;
-mod numbered;
-mod ownership;
-mod prepare;
-mod propagate;
-mod pubsub;
-mod queue_watch;
-mod redirect;
-mod registry;
-pub mod replay;
-mod role;
-mod script;
-mod sentinel;
-mod session;
-mod settings;
-mod shutdown;
-mod slot_stats;
-mod slowlog;
-mod stats;
-mod status;
+// Parts. Each imports only those before it.
+mod base;
+
 mod storage;
-pub mod surplus;
+
+mod clients;
+
+mod memory;
+
+mod access;
+
+mod messages;
+
+mod routed;
+
+mod slots;
+
+// Flows, which join the parts.
+pub mod command;
+mod exec;
+mod failover;
+mod node;
+mod writers;
+
 #[cfg(test)]
 mod testkit;
 #[cfg(test)]
 mod tests;
-mod tracking;
-mod views;
-mod worker;
 
 pub use access::{Access, ProofScope, UserCell, check_user_lines, check_users};
-pub use aof::{Aof, AofState};
-pub use aof_group::{GateVisit, SyncGroup};
-pub use apply::{FileApplier, Stray, StreamApplier, Unsupported};
-pub use bgsave::{Bgsave, DueSave};
-pub use block::{Blocked, Blocking};
-pub use carry::Carried;
-pub use client::{ClientInfo, ClientKind, ClientNames, Clients};
-pub use client_memory::size_class;
-pub use cluster::{BUS_OFFSET, ClusterSide, bus_port, cluster_options};
+pub use base::host::{
+    ControlHost, DataHost, DebugHost, Host, MemoryFacts, PeerHost, ProcessFacts, ShutdownHow,
+    StateHost, StorageHost,
+};
+pub use base::hot_keys::HotKeys;
+pub use base::mailbox::{Mailbox, Message};
+pub use base::settings::Settings;
+pub use base::slowlog::{CommandLog, LatencyMonitor, LogEntry, LogKind, ShortArgs};
+pub use base::stats::{CommandStat, Stats, WorkerStats};
+pub use clients::info::{ClientInfo, ClientKind, ClientNames, Clients};
+pub use clients::reserved::TOO_MANY_CLIENTS;
+pub use command::group_settings;
+pub use command::health::{CommandLatency, InfoAccess};
 pub use command::pubsub::leave_shard;
+pub use command::queue_watch::{QueueReport, QueueState};
+pub use command::status::Status;
 pub use exec::Next;
-pub use export::{Export, Exports};
+pub use exec::block::{Blocked, Blocking};
+pub use exec::key_migration::{Answer, Arrived, Broken, Delivery, Migrations, Parcel};
+pub use exec::prepare::Prepared;
+pub use exec::registry::{
+    CommandEntry, CommandRef, Registry, Rename, Run, is_command, registry, rename_commands,
+};
+pub use exec::script::{Fate, Functions, RestorePolicy, Running, Script, ScriptMemory, Scripts};
+pub use exec::sentinel_mode::SentinelMode;
+pub use exec::session::{Multi, ReplyMode, Session, Watch};
+pub use exec::worker::{Mode, Now, Worker};
+pub use exec::{connection, replay};
+pub use failover::forward::Forwarded;
+pub use failover::shutdown::Shutdown;
 pub use ha::{
     CallOutcome, Callee, DataFile, PauseFor, ReplicaTask, ReplicationHost, Status as HaStatus,
     SyncDisk, SyncDriver, SyncFile, SyncStatus, SyncStore, Transfer, master_options,
     replica_options,
 };
-pub use health::{CommandLatency, InfoAccess};
-pub use host::{
-    ControlHost, DataHost, DebugHost, Host, MemoryFacts, PeerHost, ProcessFacts, ShutdownHow,
-    StateHost, StorageHost,
-};
-pub use hot_keys::HotKeys;
-pub use import::ImportApplier;
-pub use mailbox::{Mailbox, Message};
-pub use memory::{Buffer, DefragStats, MemoryBudget, MemoryLimit, ReadNotes};
-pub use migrate::{Answer, Arrived, Broken, Delivery, Migrations, Parcel};
-pub use moves::{SlotMove, SlotMoves};
+pub use memory::client_buffers::size_class;
+pub use memory::{Buffer, DefragStats, MemoryBudget, MemoryLimit};
+pub use messages::pubsub::{PubSub, Topic};
+pub use messages::tracking::{Track, Tracking, TrackingCounts};
 pub use node::{Node, NodeOptions};
+pub use slots::cluster::{BUS_OFFSET, ClusterSide, bus_port, cluster_options};
+pub use slots::export::{Export, Exports};
+pub use slots::move_status::{SlotMove, SlotMoves};
 #[doc(hidden)]
-pub use ownership::fuzz_copies;
-pub use prepare::Prepared;
-pub use pubsub::{PubSub, Topic};
-pub use queue_watch::{QueueReport, QueueState};
-pub use registry::{
-    CommandEntry, CommandRef, Registry, Rename, Run, is_command, registry, rename_commands,
-};
-pub use script::{Fate, Functions, RestorePolicy, Running, Script, ScriptMemory, Scripts};
-pub use sentinel::SentinelMode;
-pub use session::{Multi, ReplyMode, Session, Watch};
-pub use settings::Settings;
-pub use shutdown::Shutdown;
-pub use slowlog::{CommandLog, LatencyMonitor, LogEntry, LogKind, ShortArgs};
-pub use stats::{CommandStat, Stats, WorkerStats};
-pub use status::Status;
-pub use storage::{Persistence, SaveStart, Schedule};
-pub use tracking::{Track, Tracking, TrackingCounts};
-pub use worker::{Mode, Now, Worker};
+pub use slots::ownership::fuzz_copies;
+pub use slots::shard_group::{ShardGroup, Sizes};
+pub use storage::aof::{Aof, AofState};
+pub use storage::bgsave::{Bgsave, DueSave};
+pub use storage::group_commit::{GateVisit, SyncGroup};
+pub use storage::saves::{Persistence, SaveStart, Schedule};
+pub use writers::apply::{FileApplier, Stray, StreamApplier, Unsupported};
+pub use writers::import::ImportApplier;
+pub use writers::read_notes::ReadNotes;
 
 use commands::CommandError;
 use resp::{Args, Reply};

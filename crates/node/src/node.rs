@@ -1,20 +1,20 @@
 //! The shared state of a data node.
 
 use crate::access::Access;
-use crate::block::Blocking;
-use crate::client::Clients;
-use crate::evict::Eviction;
-use crate::host::Host;
+use crate::base::host::Host;
+use crate::base::mailbox::Mailbox;
+use crate::base::settings::Settings;
+use crate::base::slowlog::{CommandLog, LatencyMonitor};
+use crate::base::stats::Stats;
+use crate::clients::info::Clients;
+use crate::clients::monitors::Monitors;
+use crate::exec::block::Blocking;
+use crate::exec::registry::registry;
+use crate::exec::sentinel_mode::SentinelMode;
 use crate::lock;
-use crate::mailbox::Mailbox;
-use crate::monitors::Monitors;
-use crate::pubsub::PubSub;
-use crate::registry::registry;
-use crate::sentinel::SentinelMode;
-use crate::settings::Settings;
-use crate::slowlog::{CommandLog, LatencyMonitor};
-use crate::stats::Stats;
-use crate::storage::Persistence;
+use crate::messages::pubsub::PubSub;
+use crate::storage::saves::Persistence;
+use crate::writers::evict::Eviction;
 use arc_swap::ArcSwap;
 use config::{Config, MaxmemoryPolicy, NotifyFlags};
 use keyspace::{EventClass, Keyspace, MemoryPolicy};
@@ -62,14 +62,14 @@ pub(crate) struct DebugSwitches {
 pub struct Node {
     pub(crate) keyspace: Keyspace,
     pub(crate) access: Access,
-    pub(crate) group_settings: crate::group_settings::GroupSettings,
+    pub(crate) group_settings: crate::command::group_settings::GroupSettings,
     pub(crate) clients: Clients,
     pub(crate) pubsub: PubSub,
     /// The subscriptions of `ROUTER EVENTS`.
     pub(crate) router_events: PubSub,
-    /// Who follows this shard's ring; see [`crate::replay::Feed`].
+    /// Who follows this shard's ring; see [`crate::exec::replay::Feed`].
     pub(crate) feeds: PubSub,
-    pub(crate) replay: crate::replay::Replay,
+    pub(crate) replay: crate::exec::replay::Replay,
     /// Client-side caching.
     pub(crate) tracking: crate::Tracking,
     /// Ways to other workers.
@@ -83,7 +83,7 @@ pub struct Node {
     pub(crate) log: Arc<Log>,
     /// Whether this node may serve, and when replies may leave.
     pub(crate) ha: ha::State,
-    pub(crate) switchover: crate::role::SwitchoverClients,
+    pub(crate) switchover: crate::failover::role::SwitchoverClients,
     pub(crate) persistence: Persistence,
     pub(crate) aof: crate::Aof,
     /// Blocked connections.
@@ -92,8 +92,8 @@ pub struct Node {
     /// Slots that others copy from here.
     pub(crate) exports: crate::Exports,
     pub(crate) moves: crate::SlotMoves,
-    pub(crate) watches: crate::numbered::Watches,
-    pub(crate) managed: crate::managed::Managed,
+    pub(crate) watches: crate::routed::watches::Watches,
+    pub(crate) shard_group: crate::slots::shard_group::ShardGroup,
     pub(crate) scripts: crate::Scripts,
     /// Connections that get every command.
     pub(crate) monitors: Monitors,
@@ -101,9 +101,9 @@ pub struct Node {
     /// Slow and large commands, by [`crate::LogKind`].
     pub(crate) command_logs: [Mutex<CommandLog>; 3],
     pub(crate) hot_keys: crate::HotKeys,
-    pub(crate) older_peers: crate::module_types::OlderPeers,
-    pub(crate) prefix_flushes: crate::numbered::PrefixFlushes,
-    pub(crate) queue_watch: crate::queue_watch::QueueWatch,
+    pub(crate) older_replicas: crate::clients::older_replicas::OlderReplicas,
+    pub(crate) prefix_flushes: crate::exec::databases::PrefixFlushes,
+    pub(crate) queue_watch: crate::command::queue_watch::QueueWatch,
     /// Latency spikes.
     pub(crate) latency: Mutex<LatencyMonitor>,
     pub(crate) cluster: crate::ClusterSide,
@@ -113,9 +113,9 @@ pub struct Node {
     /// Memory outside the keyspace.
     pub(crate) memory: crate::memory::Memory,
     /// What connections cost.
-    pub(crate) client_memory: crate::client_memory::ClientMemory,
+    pub(crate) client_memory: crate::memory::client_buffers::ClientMemory,
     /// How far active expiry has come.
-    pub(crate) expiry: crate::expiry::Expiry,
+    pub(crate) expiry: crate::writers::expiry::Expiry,
     /// Set when this node is a sentinel.
     pub(crate) sentinel: OnceLock<Box<dyn SentinelMode>>,
     pub(crate) host: Arc<dyn Host>,
@@ -142,13 +142,13 @@ parts! {
     /// Users.
     access: Access,
     /// The users and directives that belong to the group.
-    group_settings: crate::group_settings::GroupSettings,
+    group_settings: crate::command::group_settings::GroupSettings,
     /// All connections.
     clients: Clients,
     /// All subscriptions.
     pubsub: PubSub,
     /// Routers' sessions and recent messages.
-    replay: crate::replay::Replay,
+    replay: crate::exec::replay::Replay,
     /// Counters.
     stats: Stats,
     /// The log of effects.
@@ -158,7 +158,7 @@ parts! {
     /// The append-only file.
     aof: crate::Aof,
     /// What it knows of a group with shards.
-    managed: crate::managed::Managed,
+    shard_group: crate::slots::shard_group::ShardGroup,
     /// Keys on their way to other servers.
     migrations: crate::Migrations,
     /// What is told of slots that move in one piece.
@@ -191,9 +191,12 @@ impl Node {
             config::ReplicationMode::Async => Clients::default(),
             _ => Clients::with_distinct_ids(&options.run_id),
         };
-        let group_settings =
-            crate::group_settings::GroupSettings::new(&options.config, options.data_host.is_some());
-        let queue_watch = crate::queue_watch::QueueWatch::new(options.config.cluster_enabled);
+        let group_settings = crate::command::group_settings::GroupSettings::new(
+            &options.config,
+            options.data_host.is_some(),
+        );
+        let queue_watch =
+            crate::command::queue_watch::QueueWatch::new(options.config.cluster_enabled);
         let settings = derive_settings(options.config, 1 << 30, crate::MemoryLimit::default());
         let started = now.unix().secs();
         Node {
@@ -220,13 +223,13 @@ impl Node {
             migrations: crate::Migrations::default(),
             exports: crate::Exports::default(),
             moves: crate::SlotMoves::default(),
-            watches: crate::numbered::Watches::default(),
-            managed: crate::managed::Managed::default(),
+            watches: crate::routed::watches::Watches::default(),
+            shard_group: crate::slots::shard_group::ShardGroup::default(),
             scripts: crate::Scripts::default(),
             monitors: Monitors::default(),
             command_logs: Default::default(),
             hot_keys: crate::HotKeys::default(),
-            older_peers: Default::default(),
+            older_replicas: Default::default(),
             prefix_flushes: Default::default(),
             queue_watch,
             latency: Mutex::new(LatencyMonitor::default()),
@@ -234,14 +237,14 @@ impl Node {
             shutdown: crate::Shutdown::default(),
             eviction: Eviction::new(started as u64),
             memory: crate::memory::Memory::default(),
-            client_memory: crate::client_memory::ClientMemory::default(),
+            client_memory: crate::memory::client_buffers::ClientMemory::default(),
             debug: DebugSwitches {
                 active_expire: true.into(),
                 cron_paused: false.into(),
                 skips_checksums: false.into(),
                 quicklist_packed_threshold: (1 << 30).into(),
             },
-            expiry: crate::expiry::Expiry::default(),
+            expiry: crate::writers::expiry::Expiry::default(),
             sentinel: OnceLock::new(),
             host: options.host,
             control: options.control,
@@ -453,7 +456,7 @@ fn derive_settings(
         _ => MemoryPolicy::Lru,
     };
     let notify = event_classes(config.notify_keyspace_events);
-    let client_memory_max = crate::client_memory::limit(&config);
+    let client_memory_max = crate::memory::client_buffers::limit(&config);
     Settings { config, env, policy, client_memory_max, memory, notify }
 }
 

@@ -164,13 +164,13 @@ impl StateHost for FakeHost {
 }
 
 impl PeerHost for FakeHost {
-    fn forward_change(&self, _: crate::group_settings::Forward) {
+    fn forward_change(&self, _: crate::command::group_settings::Forward) {
         self.note("forward".into());
     }
-    fn carry(&self, parcel: Parcel, _: usize, ticket: u64) {
+    fn send_keys(&self, parcel: Parcel, _: usize, ticket: u64) {
         lock(&self.0).parcels.push((Some(ticket), parcel));
     }
-    fn carry_and_wait(&self, parcel: Parcel) -> Delivery {
+    fn send_keys_and_wait(&self, parcel: Parcel) -> Delivery {
         let answers = vec![Answer::Taken; parcel.commands.len()];
         lock(&self.0).parcels.push((None, parcel));
         Delivery { answers, broken: None }

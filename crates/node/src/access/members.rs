@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The start of every member's login name.
-pub(super) const PREFIX: &[u8] = b"__member-";
+pub(crate) const PREFIX: &[u8] = b"__member-";
 
 /// The logins by name. Each secret has its own cell, so that its connections can end with it.
 pub(super) type Members = BTreeMap<Vec<u8>, Vec<Arc<UserCell>>>;

@@ -6,7 +6,7 @@
 
 use super::UserCell;
 use crate::command::pubsub::HELLO_CHANNEL;
-use crate::registry::{CommandRef, registry};
+use crate::exec::registry::{CommandRef, registry};
 use crate::{ClientInfo, Node, lock};
 use acl::Denied;
 use resp::{Args, OwnedArgs};

@@ -1,8 +1,9 @@
 //! ACL: users, their rules, and what was denied.
 
 use crate::access::denied_text;
-use crate::registry::registry;
-use crate::{After, Node, NodeCtx, NodeFn, group_settings, lock};
+use crate::command::group_settings;
+use crate::exec::registry::registry;
+use crate::{After, Node, NodeCtx, NodeFn, lock};
 use acl::{CATEGORIES, Selector, category_name, merge_selectors};
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
 use resp::{Args, Reply};

@@ -7,8 +7,8 @@ mod filter;
 
 use self::filter::Filter;
 use super::connection::valid_name;
-use crate::block::EndWait;
-use crate::registry::registry;
+use crate::exec::block::EndWait;
+use crate::exec::registry::registry;
 use crate::{
     After, ClientInfo, Message, Node, NodeCtx, NodeFn, PauseFor, ReplyMode, Session, Track, lock,
 };

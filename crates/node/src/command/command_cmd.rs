@@ -1,6 +1,6 @@
 //! COMMAND: what commands there are. Everything is read off the [`CommandSpec`]s.
 
-use crate::registry::registry;
+use crate::exec::registry::registry;
 use crate::{After, CommandRef, Node, NodeCtx, NodeFn};
 use cmdargs::Argument;
 use commands::{

@@ -67,8 +67,8 @@ pub const SELECT: Command<NodeFn> = Command::new(
 
 fn select(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let index = commands::args::int_between(args.at(1), i64::from(i32::MIN), i64::from(i32::MAX))?;
-    if let Some(database) = cx.session.info.numbered.database() {
-        crate::numbered::select(
+    if let Some(database) = cx.session.info.databases.database() {
+        crate::command::router::databases::select(
             cx.session.db + usize::from(database.number()),
             index,
             cx.worker.env.in_script,
@@ -181,7 +181,7 @@ fn login(
     node.log_in(cx.session, (user, password), |session| {
         node.authenticate(now, session, user, password, command, context)
     })?;
-    crate::replay::counts::note_arrival(node, cx.session);
+    crate::exec::replay::counts::note_arrival(node, cx.session);
     Ok(())
 }
 
@@ -217,7 +217,7 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             at += 2;
         } else if args.is(at, "router") {
             cx.node.greet_router(&cx.session.info)?;
-            crate::replay::counts::note_arrival(cx.node, cx.session);
+            crate::exec::replay::counts::note_arrival(cx.node, cx.session);
             // See `topology::ROUTER_HELLO`.
             at += 1 + usize::from(more >= 1 && args.is(at + 1, "router"));
         } else if args.is(at, "prove") && more == 3 {

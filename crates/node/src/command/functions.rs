@@ -2,8 +2,8 @@
 //! Source: redis 7.0 `functions.c`.
 
 use super::scripting::{READS_KEYS, RUNS, RUNS_RO, WRITES_KEYS};
-use crate::group_settings::change_functions;
-use crate::script::{RestorePolicy, fcall};
+use crate::command::group_settings::change_functions;
+use crate::exec::script::{RestorePolicy, fcall};
 use crate::{After, Node, NodeCtx, NodeFn, lock};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, keynum};
 use resp::Args;
@@ -382,7 +382,7 @@ impl Node {
     fn functions_for_load(
         &self,
         is_client: bool,
-    ) -> std::sync::MutexGuard<'_, crate::script::Functions> {
+    ) -> std::sync::MutexGuard<'_, crate::exec::script::Functions> {
         let (budget, mut functions) =
             (&self.shared_settings().memory, lock(&self.scripts.functions));
         functions.growth_max = self.memory.library_growth_max(budget).filter(|_| is_client);

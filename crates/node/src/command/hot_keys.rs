@@ -1,6 +1,6 @@
 //! HOTKEYS: the keys that take the most time and traffic. Source: the replies of redis-server 8.8.
 
-use crate::hot_keys::{Cost, Measurement, Moment, Options};
+use crate::base::hot_keys::{Cost, Measurement, Moment, Options};
 use crate::{After, Host, NodeFn};
 use cluster::{Routes, SLOTS, SlotSet};
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
@@ -41,7 +41,7 @@ const START: Command<NodeFn> = Command::new(
             return Err(RUNNING);
         }
         // The client port of a group with shards stands for one server.
-        let is_cluster = cx.node.cluster.is_on() && !cx.session.info.numbered.has_shards();
+        let is_cluster = cx.node.cluster.is_on() && !cx.session.info.databases.has_shards();
         let options = options(args, cx.node.cluster.routes().as_deref().filter(|_| is_cluster))?;
         if !hot.start(options, now) {
             return Err(RUNNING);
@@ -137,7 +137,7 @@ const GET: Command<NodeFn> = Command::new(
         let (routes, now) = (cx.node.cluster.routes(), moment(cx.node.host()));
         let own = (0..SLOTS).filter(|&slot| routes.as_ref().is_none_or(|it| it.is_of_shard(slot)));
         let own = SlotSet::from_iter(own);
-        let is_merged = cx.session.info.numbered.has_shards() && !cx.in_exec;
+        let is_merged = cx.session.info.databases.has_shards() && !cx.in_exec;
         match &*cx.node.hot_keys.at(now) {
             Some(measured) => report(cx.reply, measured, now, &own, is_merged),
             None => cx.reply.null(),

@@ -1,6 +1,6 @@
 //! INFO: chooses sections of the node's [`Status`] and renders them.
 
-use crate::status::{KeyspaceWalk, Source, Status};
+use crate::command::status::{KeyspaceWalk, Source, Status};
 use crate::{After, NodeCtx, NodeFn};
 use commands::{AclCategories, Command, CommandSpec, Flags, Group};
 use resp::Args;
@@ -43,7 +43,7 @@ fn text(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> String {
     };
     let mut status = Status::collect(source, wanted, || KeyspaceWalk::new(cx));
     if sentinel.is_none() && asked("keysizes") {
-        status.sections.push(("Keysizes", crate::status::keysizes(cx)));
+        status.sections.push(("Keysizes", crate::command::status::keysizes(cx)));
     }
     if sentinel.is_none() && asked("hotkeys") {
         let mut fields = resp::info::Fields::default();

@@ -1,7 +1,7 @@
 //! LATENCY: events that took long, and how long commands take.
 
-use crate::registry::registry;
-use crate::stats::bucket_top;
+use crate::base::stats::bucket_top;
+use crate::exec::registry::registry;
 use crate::{After, CommandRef, NodeCtx, NodeFn, lock};
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
 use resp::{Args, Reply};
@@ -331,7 +331,7 @@ const HELP: Command<NodeFn> = Command::new(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stats::HISTOGRAM_BUCKETS;
+    use crate::base::stats::HISTOGRAM_BUCKETS;
     use resp::Protocol;
 
     #[test]

@@ -1,6 +1,6 @@
 //! MEMORY: what keys and the server cost.
 
-use crate::status::{KeyspaceWalk, MemoryReport};
+use crate::command::status::{KeyspaceWalk, MemoryReport};
 use crate::{After, NodeCtx, NodeFn};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, KeyFlags, at};
 use resp::{Args, Reply};
@@ -120,9 +120,9 @@ fn double(reply: &mut Reply, name: &str, value: f64) {
 }
 
 fn pair(reply: &mut Reply, names: [&str; 2], a: u64, b: u64) {
-    double(reply, names[0], crate::status::ratio(a, b));
+    double(reply, names[0], crate::command::status::ratio(a, b));
     reply.text(names[1]);
-    reply.integer(crate::status::difference(a, b));
+    reply.integer(crate::command::status::difference(a, b));
 }
 
 const DOCTOR: Command<NodeFn> = Command::new(
@@ -149,10 +149,11 @@ fn diagnosis(report: &MemoryReport) -> String {
     }
     let (allocated, active, resident) = facts.allocator;
     let high = |a: u64, b: u64, ratio: f64| {
-        crate::status::ratio(a, b) > ratio && crate::status::difference(a, b) > 10 << 20
+        crate::command::status::ratio(a, b) > ratio
+            && crate::command::status::difference(a, b) > 10 << 20
     };
     let mut found = Vec::new();
-    if crate::status::ratio(facts.used_memory_peak, facts.used_memory) > 1.5 {
+    if crate::command::status::ratio(facts.used_memory_peak, facts.used_memory) > 1.5 {
         found.push(format!(
             "The peak of memory use ({}) was more than one and a half times what is in use now ({}). The allocator may \
              keep pages of that time; MEMORY PURGE gives back what it can.",

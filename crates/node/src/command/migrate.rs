@@ -1,8 +1,8 @@
-//! MIGRATE: keys are given to another server. See `crate::migrate` for what happens while it answers.
+//! MIGRATE: keys are given to another server. See `crate::exec::key_migration` for what happens while it answers.
 //!
 //! Source: redis 7.0 `cluster.c:migrateCommand`, and its replies.
 
-use crate::migrate::{Answer, Arrived, Broken, Delivery, Parcel, Sent};
+use crate::exec::key_migration::{Answer, Arrived, Broken, Delivery, Parcel, Sent};
 use crate::{After, NodeCtx, NodeFn};
 use commands::{
     AclCategories, Begin, Command, CommandError, CommandSpec, Find, Flags, Group, KeyFlags,
@@ -179,7 +179,7 @@ fn migrate(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result<After, CommandEr
     let parcel = order.parcel(commands);
     if cx.in_exec || cx.worker.index >= cx.node.mailboxes.len() {
         // A transaction, or a script, is one step: everybody who needs its keys waits.
-        let delivery = cx.node.data_host().carry_and_wait(parcel);
+        let delivery = cx.node.data_host().send_keys_and_wait(parcel);
         return settle(cx, &order, &keys, delivery);
     }
     cx.node.begin_migration(cx, args, keys, parcel, order.copy);
@@ -277,7 +277,7 @@ fn send_changed_again(
     if again.is_empty() {
         return;
     }
-    let second = cx.node.data_host().carry_and_wait(order.parcel(commands));
+    let second = cx.node.data_host().send_keys_and_wait(order.parcel(commands));
     let mut answers = second.answers.into_iter();
     for index in again {
         delivery.answers[index] = answers.next().unwrap_or(Answer::Lost);

@@ -1,7 +1,7 @@
 //! SUBSCRIBE and its kin, PUBLISH and SPUBLISH, PUBSUB.
 
-use crate::pubsub::{Audience, Event, Topic};
-use crate::replay;
+use crate::exec::replay;
+use crate::messages::pubsub::{Audience, Event, Topic};
 use crate::{After, Node, NodeCtx, NodeFn, ReplyMode, Session};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, KeyFlags, at, each};
 use replication::Targets;
@@ -274,7 +274,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let own = cx.session.id();
     let (channel, message) = (args.at(1), args.at(2));
     let (node, from_master) = (cx.node, cx.session.info.master.load(Relaxed));
-    if from_master && node.managed.is_on() {
+    if from_master && node.shard_group.is_on() {
         // This is the ring's copy. The node's own subscribers get the message from the bus.
         cx.reply.count(0);
         return Ok(After::Done);
@@ -302,7 +302,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     };
     let event = Event { shard, channel, message };
     let mut receivers = node.pubsub.publish_to(node, audience, &event, own, &mut cx.session.after);
-    let is_fed = audience == Audience::Unnumbered && node.managed.is_on();
+    let is_fed = audience == Audience::Unnumbered && node.shard_group.is_on();
     if is_fed {
         receivers =
             node.pubsub.receivers(audience, &event) + node.feeds.receivers(Audience::All, &event);

@@ -1,7 +1,7 @@
 //! REPLICAOF, REPLCONF, PSYNC, SYNC, ROLE, WAIT, WAITAOF, FAILOVER.
 
-use crate::data_plane::Locked;
-use crate::replay;
+use crate::exec::replay;
+use crate::failover::data_plane::Locked;
 use crate::{After, AofState, NodeCtx, NodeFn};
 use commands::args::timeout_ms;
 use commands::{AclCategories, Command, CommandError, CommandSpec, Flags, Group};
@@ -143,13 +143,13 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             && cx.node.cluster.is_on()
             && cx.node.group_settings.is_on()
         {
-            return crate::group_settings::shards::answer(cx, args);
+            return crate::command::group_settings::shards::answer(cx, args);
         }
         if args.len() == 3
             && args.is(1, "group-settings")
             && let Some(image) = cx.node.group_settings.image()
         {
-            return crate::group_settings::greet(cx, &image);
+            return crate::command::group_settings::greet(cx, &image);
         }
         if args.len() == 9 && args.is(1, "ahead") {
             return ahead(cx, args);
@@ -170,7 +170,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         let after = feed(cx, input);
         cx.session.lacks_table |=
             args.is(1, "capa") && args.iter().any(|word| word == replay::TABLE_CAPA.as_bytes());
-        cx.session.takes_module_types |= crate::module_types::is_announced_by(args);
+        cx.session.takes_module_types |= crate::clients::older_replicas::is_announced_by(args);
         cx.session.takes_prefix_flush |= args.is(1, "capa")
             && args.iter().any(|word| word == replication::PREFIX_FLUSH_CAPA.as_bytes());
         if args.is(1, "backup-follower") {
@@ -429,7 +429,7 @@ fn wait_for(cx: &mut NodeCtx<'_, '_>, policy: Policy, until: Option<UnixMs>) -> 
     cx.worker.log_grew = true;
     // No stripe is held: a change of the role may have ended all waits just before this one began.
     if let Some(blocked) = cx.node.blocking.get(ticket).filter(|_| cx.node.is_replica()) {
-        cx.node.end_wait(&blocked, crate::block::EndWait::Role);
+        cx.node.end_wait(&blocked, crate::exec::block::EndWait::Role);
     }
     // An acknowledgement may have come between the look and the wait, or the file's end.
     cx.node.open_gate();

@@ -1,6 +1,6 @@
 //! EVAL and its relatives, SCRIPT.
 
-use crate::script::{EvalBy, eval};
+use crate::exec::script::{EvalBy, eval};
 use crate::{After, NodeCtx, NodeFn};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, KeyFlags, keynum};
 use resp::Args;
@@ -128,7 +128,7 @@ const FLUSH: Command<NodeFn> = Command::new(
         if !fits {
             return Err(CommandError::new("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
         }
-        crate::script::flush(cx);
+        crate::exec::script::flush(cx);
         cx.reply.ok();
         Ok(After::Done)
     },
@@ -197,7 +197,7 @@ const SHOW: Command<NodeFn> = Command::new(
 
 fn load(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let refusal = cx.node.refusal_after_load(cx.session).filter(|_| !cx.in_exec);
-    let sha = crate::script::load(cx, args.at(2))?;
+    let sha = crate::exec::script::load(cx, args.at(2))?;
     refusal.map_or(Ok(()), Err)?;
     cx.reply.text(&sha);
     Ok(After::Done)

@@ -3,7 +3,7 @@
 //! The table is for COMMAND, ACL and the check of arguments. What the subcommands do is decided by
 //! the room behind [`crate::SentinelMode`].
 
-use crate::connection::BlockedOn;
+use crate::exec::connection::BlockedOn;
 use crate::{After, NodeCtx, NodeFn};
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
 use resp::Args;

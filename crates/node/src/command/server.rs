@@ -1,7 +1,7 @@
 //! The server's files, its end and its configuration: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE,
 //! SHUTDOWN, TIME, CONFIG, MONITOR.
 
-use crate::connection::State;
+use crate::exec::connection::State;
 use crate::{After, Bgsave, Node, NodeCtx, NodeFn, Session, ShutdownHow, lock};
 use commands::{AclCategories, Command, CommandError, CommandSpec, Flags, Group};
 use config::{Config, SetError, SetRules, Text};
@@ -210,9 +210,9 @@ const CONFIG_SET: Command<NodeFn> = Command::new(
 
 fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let node = cx.node;
-    crate::group_settings::check_routed_directives(cx, args)?;
+    crate::command::group_settings::check_routed_directives(cx, args)?;
     if node.find_command(args).is_some_and(|command| node.changes_group(command, args)) {
-        return crate::group_settings::change_directives(cx, args);
+        return crate::command::group_settings::change_directives(cx, args);
     }
     node.set_directives(&args.iter().skip(2).collect::<Vec<_>>(), set_rules(cx))?;
     // Eviction takes stripes. In a transaction they are held; the cron does it then.
@@ -246,7 +246,8 @@ impl Node {
             .config
             .prepare_set(words, rules)
             .map_err(|error| CommandError::owned(error.to_string()))?;
-        if self.managed.is_on() && prepared.config.replication_mode != config::ReplicationMode::Sync
+        if self.shard_group.is_on()
+            && prepared.config.replication_mode != config::ReplicationMode::Sync
         {
             let error = SetError::not_applied(
                 "replication-mode",
@@ -437,8 +438,8 @@ impl Node {
     pub fn session_ended(&self, session: &mut Session) {
         super::transactions::end(self, session);
         super::pubsub::unsubscribe_all(self, session);
-        crate::numbered::forget_events(self, session);
-        crate::replay::forget_feed(self, session);
+        crate::command::router::databases::forget_events(self, session);
+        crate::exec::replay::forget_feed(self, session);
         self.tracking.disable(&self.keyspace, session);
         self.stop_monitor(session);
         if let State::Blocked(waiting) = session.enter(State::Ready)

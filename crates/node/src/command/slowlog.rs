@@ -74,7 +74,7 @@ fn list(cx: &mut NodeCtx<'_, '_>, count: usize, kind: LogKind) -> Result {
         cx.reply.integer(entry.id as i64);
         cx.reply.integer(entry.time);
         cx.reply.integer(entry.amount as i64);
-        let args = entry.args.shown(cx.session.info.numbered.database().is_some());
+        let args = entry.args.shown(cx.session.info.databases.database().is_some());
         cx.reply.array(args.len());
         args.iter().for_each(|arg| cx.reply.bulk(arg));
         cx.reply.text(&entry.addr);

@@ -1,6 +1,6 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH. EXEC itself runs in `exec`, where the locks are.
 
-use crate::session::{Multi, NAME_BYTES, Watch};
+use crate::exec::session::{Multi, NAME_BYTES, Watch};
 use crate::{After, Node, NodeCtx, NodeFn, Session, Worker, lock};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, KeyFlags, each};
 use keyspace::{Keys, WatchFlag};
@@ -78,7 +78,7 @@ fn watch(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let (db, names) = (cx.session.db, args.tail(1));
     add_watches(cx.node, cx.worker, cx.session, cx.keys, names.iter().map(|key| (db, key)))?;
     match cx.session.wants_marks {
-        true => crate::replay::mark_watched(cx, &names)?,
+        true => crate::exec::replay::mark_watched(cx, &names)?,
         false => cx.reply.ok(),
     }
     Ok(After::Done)
@@ -92,7 +92,7 @@ pub(crate) fn add_watches<'a>(
     keys: &mut Keys<'_>,
     names: impl Iterator<Item = (usize, &'a [u8])>,
 ) -> std::result::Result<Arc<WatchFlag>, CommandError> {
-    let slot = session.info.numbered.pinned().and_then(keyspace::Database::slot);
+    let slot = session.info.databases.pinned().and_then(keyspace::Database::slot);
     let has_claim = session.watch.as_ref().is_some_and(|watch| watch.claim.is_some());
     let begin = |slot| node.watches.begin(slot, worker.now.mono());
     let claim = slot.filter(|_| !has_claim).map(begin).transpose()?;
@@ -140,7 +140,7 @@ fn unwatch(node: &Node, session: &mut Session) {
     let Some(watch) = session.watch.take() else { return };
     lock(&session.info.names).watch = None;
     for (db, key) in watch.all() {
-        node.forget(crate::script::Later::Unwatch {
+        node.forget(crate::exec::script::Later::Unwatch {
             db,
             key: Box::from(key),
             flag: Arc::clone(&watch.flag),

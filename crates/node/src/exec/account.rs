@@ -1,11 +1,11 @@
 //! What is kept of a command that ran: statistics, SLOWLOG and COMMANDLOG, HOTKEYS, latency, MONITOR.
 
-use crate::block::WaitFor;
-use crate::connection::{BlockedOn, State, Waiting};
-use crate::hot_keys::Cost;
-use crate::registry::CommandRef;
-use crate::slowlog::ShortArgs;
-use crate::stats::bump;
+use crate::base::hot_keys::Cost;
+use crate::base::slowlog::ShortArgs;
+use crate::base::stats::bump;
+use crate::exec::block::WaitFor;
+use crate::exec::connection::{BlockedOn, State, Waiting};
+use crate::exec::registry::CommandRef;
 use crate::{LogKind, Node, Now, Session, Worker, lock};
 use commands::numbered::name_positions;
 use commands::{CommandError, Flags, KeyFlags, keys_of};

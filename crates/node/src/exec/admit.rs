@@ -1,10 +1,10 @@
 //! May a request run now? In the order in which Redis asks.
 
 use crate::access::denied_text;
-use crate::connection::HoldReason;
-use crate::registry::CommandRef;
-use crate::replay::counts;
-use crate::replay::own::{self, Excuse};
+use crate::exec::connection::HoldReason;
+use crate::exec::registry::CommandRef;
+use crate::exec::replay::counts;
+use crate::exec::replay::own::{self, Excuse};
 use crate::{Node, Session, Worker};
 use acl::Context;
 use commands::{CommandError, Flags};
@@ -69,7 +69,7 @@ impl Node {
         if let Some(error) = self.refuse_router(&session.info, flags) {
             return Admission::Refuse(error);
         }
-        if let Some(error) = crate::replay::refusal(session, flags) {
+        if let Some(error) = crate::exec::replay::refusal(session, flags) {
             return Admission::Refuse(error);
         }
         if let Some(error) = self.send_to_master(&session.info, flags) {
@@ -137,7 +137,7 @@ impl Node {
                 // Whether this node stays a replica is told in a moment; then its master may run it.
                 return Admission::Held(HoldReason::Role(role::Hold::HandingOver));
             }
-            if session.is_carried {
+            if session.is_forwarded {
                 return Admission::Held(HoldReason::Forward);
             }
             return Admission::refuse("READONLY You can't write against a read only replica.");
@@ -208,7 +208,7 @@ impl Node {
         {
             return Admission::refuse("ERR Replica can't interact with the keyspace");
         }
-        if replica && may_replicate && session.is_carried {
+        if replica && may_replicate && session.is_forwarded {
             return Admission::Held(HoldReason::Forward);
         }
         if self.in_sync().is_on() {
@@ -355,7 +355,9 @@ impl Node {
     #[cold]
     fn declared_flags(&self, command: CommandRef, args: &Args<'_>) -> Flags {
         let flags = command.spec.flags;
-        let Some(said) = crate::script::declared(self, command.spec, args) else { return flags };
+        let Some(said) = crate::exec::script::declared(self, command.spec, args) else {
+            return flags;
+        };
         let said_flags = [
             (!said.no_writes, Flags::WRITE),
             (!said.no_writes && !said.allow_oom, Flags::DENYOOM),

@@ -4,7 +4,7 @@
 //! microsecond, because the event loop changes threads only after real time has passed.
 
 use crate::Node;
-use crate::registry::{CommandRef, Run};
+use crate::exec::registry::{CommandRef, Run};
 use commands::{CommandSpec, Flags, Group, keys_of};
 use keyspace::{Keys, StripeMask};
 use resp::Args;

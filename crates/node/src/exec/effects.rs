@@ -1,8 +1,8 @@
 //! Behind a command's run, under its locks: what it has read and changed goes to the log, the gate and who listens.
 
-use crate::registry::CommandRef;
-use crate::stats::bump;
-use crate::tracking::Own;
+use crate::base::stats::bump;
+use crate::exec::registry::CommandRef;
+use crate::messages::tracking::Own;
 use crate::{Node, Session, Worker};
 use commands::{Effect, Flags, keys_of};
 use keyspace::{Change, EventClass, KeyEvent, Keys, StripeMask};

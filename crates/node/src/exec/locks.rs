@@ -1,7 +1,7 @@
 //! Which stripes a command needs, and how a worker takes them.
 
 use super::Cost;
-use crate::registry::CommandEntry;
+use crate::exec::registry::CommandEntry;
 use crate::{Mode, Node, Worker};
 use commands::{Flags, Group, keys_of};
 use keyspace::{Held, KeyOptions, Keys, Obstacle, Place, StripeMask};
@@ -66,7 +66,9 @@ impl Node {
     /// PUBLISH, SCRIPT LOAD and SCRIPT FLUSH have no key, but a record for routers must not race with a change of role.
     pub(super) fn mask_of_message(&self, command: &CommandEntry, args: &Args<'_>) -> StripeMask {
         let needs_stripe = match command.spec.group {
-            Group::Pubsub => self.replay.is_in_use() && crate::replay::may_write(command, args),
+            Group::Pubsub => {
+                self.replay.is_in_use() && crate::exec::replay::may_write(command, args)
+            }
             Group::Scripting => {
                 matches!(command.spec.name, "script|load" | "script|flush")
                     && self.in_sync().is_on()

@@ -2,7 +2,7 @@
 //! noted for those who track keys. The second half holds no stripe and reads no key.
 
 use super::Next;
-use crate::registry::CommandRef;
+use crate::exec::registry::CommandRef;
 use crate::{Node, Session, Worker};
 use commands::{CommandError, LongSort};
 use resp::{Args, Reply};

@@ -1,7 +1,7 @@
 //! Reruns blocked commands that time alone can satisfy (XREADGROUP with CLAIM).
 
 use super::Writer;
-use crate::tracking::Own;
+use crate::messages::tracking::Own;
 use crate::{Node, Worker};
 use commands::{Block, Flags};
 use keyspace::{ExpireRule, KeyOptions, Keys, StripeMask};

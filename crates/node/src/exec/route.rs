@@ -6,9 +6,9 @@
 //!
 //! Source: redis 7.0 `cluster.c:getNodeByQuery`, `script.c:scriptVerifyClusterState`.
 
-use crate::numbered::{sweep, whole_slot};
-use crate::registry::CommandRef;
-use crate::session::Multi;
+use crate::exec::databases::{sweep, whole_slot};
+use crate::exec::registry::CommandRef;
+use crate::exec::session::Multi;
 use crate::{ClientInfo, Node, Session, Worker};
 use cluster::{Decision, Keys as Found, Query, Redirect, Routes};
 use commands::{CommandError, Flags, Group, keys_of};
@@ -42,7 +42,7 @@ impl<'a> About<'a> {
     ) -> About<'a> {
         let (names, flags) = (SmallVec::new(), Flags::empty());
         let mut about = About {
-            has_shards: session.info.numbered.has_shards(),
+            has_shards: session.info.databases.has_shards(),
             names,
             flags,
             channels: false,
@@ -225,7 +225,7 @@ impl Node {
         client: &ClientInfo,
         channel: &[u8],
     ) -> Option<CommandError> {
-        let routes = worker.routes.as_deref().filter(|_| self.managed.is_on())?;
+        let routes = worker.routes.as_deref().filter(|_| self.shard_group.is_on())?;
         if client.is_router.load(Relaxed) || (!self.is_replica() && self.cluster.has_slots()) {
             return None;
         }
@@ -262,7 +262,7 @@ impl Node {
         slot: &mut Option<u16>,
     ) -> Result<(), &'static str> {
         let Some(routes) = worker.routes.as_deref() else { return Ok(()) };
-        if routes.any_held() && empties(command) && session.info.numbered.pinned().is_none() {
+        if routes.any_held() && empties(command) && session.info.databases.pinned().is_none() {
             return Err(NOT_LOCAL);
         }
         let about = About::of(session, None, command, args);

@@ -1,9 +1,9 @@
 //! The stripes of a script, and its second start.
 
 use super::{Again, Next, Unavailable};
+use crate::exec::registry::{CommandEntry, CommandRef};
+use crate::exec::script::{EvalBy, Found, ScriptStart};
 use crate::memory::requests;
-use crate::registry::{CommandEntry, CommandRef};
-use crate::script::{EvalBy, Found, ScriptStart};
 use crate::{Node, Session, Worker, lock};
 use commands::{CommandError, keys_of};
 use keyspace::{Held, KeyOptions, Keys, StripeMask};
@@ -50,7 +50,7 @@ impl Node {
         names.iter().for_each(|name| mask.add(self.keyspace.stripe_of(name)));
         if names.is_empty() {
             // No key leaves a pinned database while its stripe is held.
-            let slot = session.info.numbered.database().and_then(keyspace::Database::slot);
+            let slot = session.info.databases.database().and_then(keyspace::Database::slot);
             let any = worker.index % self.keyspace.stripes();
             mask.add(slot.map_or(any, |slot| self.keyspace.stripe_of_slot(slot)));
         }

@@ -1,11 +1,11 @@
 //! The commands of those who have waited for elements of a key, once there may be some.
 
-use crate::block::{Blocked, Served, WaitFor};
+use crate::base::stats::bump;
+use crate::exec::block::{Blocked, Served, WaitFor};
+use crate::exec::registry::{CommandRef, Run};
+use crate::exec::replay;
 use crate::memory::requests;
-use crate::registry::{CommandRef, Run};
-use crate::replay;
-use crate::stats::bump;
-use crate::tracking::Own;
+use crate::messages::tracking::Own;
 use crate::{Node, Worker};
 use acl::Context;
 use commands::{CommandError, Ctx, Effect};

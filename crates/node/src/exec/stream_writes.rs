@@ -1,7 +1,7 @@
 //! Runs several writes of the master's stream under one hold of their stripes.
 
-use crate::registry::Run;
-use crate::tracking::Own;
+use crate::exec::registry::Run;
+use crate::messages::tracking::Own;
 use crate::{Node, Prepared, Session, Worker};
 use commands::Flags;
 use keyspace::{Keys, StripeMask};

@@ -1,9 +1,9 @@
 //! Which commands a master in sync mode runs, and what their replies wait for.
 
 use crate::command::pubsub::HELLO_CHANNEL;
-use crate::connection::HoldReason;
 use crate::exec::Admission;
-use crate::propagate::names_its_keys;
+use crate::exec::connection::HoldReason;
+use crate::exec::propagate::names_its_keys;
 use crate::{CommandRef, Node, Session, Worker};
 use commands::{CommandError, Flags, Group, keys_of};
 use ha::Access;
@@ -92,7 +92,9 @@ impl Node {
             && is_about_shared_state(session, command)
             && self.turns_routers_away()
         {
-            return Some(Admission::Refuse(CommandError::new(crate::redirect::NOT_MASTER)));
+            return Some(Admission::Refuse(CommandError::new(
+                crate::failover::redirect::NOT_MASTER,
+            )));
         }
         let (access, is_paused) = (self.ha.access(), self.role().is_paused());
         if (access == Access::Serve && !is_paused)

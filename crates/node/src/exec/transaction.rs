@@ -1,11 +1,11 @@
 //! EXEC: all queued commands under all their stripes, as one record.
 
 use super::{Again, Next, Outcome, Unavailable, cost};
+use crate::base::stats::bump;
+use crate::exec::registry::CommandRef;
+use crate::exec::replay;
+use crate::exec::session::Multi;
 use crate::memory::requests;
-use crate::registry::CommandRef;
-use crate::replay;
-use crate::session::Multi;
-use crate::stats::bump;
 use crate::{Mode, Node, Session, Stray, Worker};
 use commands::{Flags, keys_of};
 use keyspace::{KeyOptions, Keys, StripeMask};

@@ -10,15 +10,12 @@
 //! It needs the resident memory, which only a measurement shows. The workers measure as requests arrive, so a late cron does no harm.
 
 mod backlog;
+pub(crate) mod client_buffers;
 mod defrag;
 
-mod recency;
-#[cfg(test)]
-mod request_tests;
 pub(crate) mod requests;
 
 pub use defrag::DefragStats;
-pub use recency::ReadNotes;
 
 use crate::{Node, Settings, lock};
 use config::Config;

@@ -178,5 +178,5 @@ pub(crate) fn storable(reply: &mut Reply, start: ReplyMark) -> &[u8] {
     if bytes >= LARGE_BYTES && reply.quota().take(bytes).is_err() {
         return &[];
     }
-    crate::replay::whole(reply, start)
+    crate::exec::replay::whole(reply, start)
 }

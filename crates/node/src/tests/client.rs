@@ -1,6 +1,6 @@
 //! CLIENT.
 
-use crate::connection::HoldReason;
+use crate::exec::connection::HoldReason;
 use crate::testkit::Kit;
 use crate::{Message, Next, Session};
 

@@ -362,7 +362,7 @@ fn who_comes_during_a_short_load_waits_for_its_end() {
     let mut kit = Kit::default();
     kit.node.begin_sync_load(kit.node.host.now(), 0, false, 100);
     kit.check(&[("get k", "")]);
-    assert_eq!(kit.next, crate::Next::Hold(crate::connection::HoldReason::Loading));
+    assert_eq!(kit.next, crate::Next::Hold(crate::exec::connection::HoldReason::Loading));
     kit.advance(100);
     kit.check(&[("get k", "-LOADING Redis is loading the dataset in memory")]);
 }

@@ -21,7 +21,7 @@ impl Shard {
     fn new(is_managed: bool) -> Shard {
         let mut kit = kit(TWO);
         if is_managed {
-            kit.node.managed.start([0].into(), "0".into());
+            kit.node.shard_group.start([0].into(), "0".into());
         }
         let slot_of = |number| Database::Pinned(number).slot().expect("it is pinned");
         let number = (1..).find(|number| slot_of(*number) < 8192).expect("half of them");

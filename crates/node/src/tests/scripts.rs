@@ -441,11 +441,11 @@ fn scripts_beside_each_other_are_atomic() {
 
 #[test]
 fn a_script_that_is_to_end_writes_no_more() {
-    let fate = crate::script::Fate::default();
+    let fate = crate::exec::script::Fate::default();
     assert!(!fate.wrote() && !fate.killed());
     assert!(fate.kill() && fate.killed() && fate.kill());
     assert!(!fate.write() && !fate.wrote());
-    let fate = crate::script::Fate::default();
+    let fate = crate::exec::script::Fate::default();
     assert!(fate.write() && fate.wrote() && fate.write());
     assert!(!fate.kill() && !fate.killed());
 }

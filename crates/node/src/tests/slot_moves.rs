@@ -79,7 +79,7 @@ fn commands_wait_while_nobody_knows_whose_their_slots_are() {
     ] {
         kit.line(line);
         assert_eq!(
-            kit.next == Next::Hold(crate::connection::HoldReason::SlotMigration),
+            kit.next == Next::Hold(crate::exec::connection::HoldReason::SlotMigration),
             held,
             "{line}"
         );

@@ -265,7 +265,7 @@ impl Driver {
         let routes = node.cluster().published();
         if self.routes != routes {
             self.routes = routes;
-            node.managed().note_routes();
+            node.shard_group().note_routes();
             node.ha().wake_sync();
             // The thread lives as long as the process.
             let _ = self.orders.send(Order::Routes);

@@ -188,7 +188,7 @@ impl<'a> Link<'a> {
 
     /// With shards, asks for state that the slots' clients depend on.
     fn ask_shard(&mut self, word: &str) -> Result<Option<Vec<u8>>, String> {
-        if !self.node().managed().is_on() {
+        if !self.node().shard_group().is_on() {
             return Ok(None);
         }
         match self.ask(word, &[])? {
@@ -366,7 +366,7 @@ impl<'a> Import<'a> {
     /// With shards, puts the messages that the slots will cause here after those that they have caused at the source.
     fn order_messages(&mut self) -> Result<(), String> {
         let (node, begun) = (self.link.node(), Instant::now());
-        if !node.managed().is_on() {
+        if !node.shard_group().is_on() {
             return Ok(());
         }
         let answer = self.link.ask("RING", &[])?;

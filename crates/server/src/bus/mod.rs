@@ -73,7 +73,7 @@ impl Bus {
         let mut options = node::cluster_options(config, random_seed(), random_id()?, random_id()?);
         if let Some(managed) = &managed {
             (options.myid, options.shard) = (managed.id, managed.shard);
-            node.managed().start(managed.spread.clone(), managed.spread_text.clone());
+            node.shard_group().start(managed.spread.clone(), managed.spread_text.clone());
         }
         let now = node.now();
         let now = Now { mono: now.mono(), unix: now.unix() };

@@ -342,16 +342,16 @@ impl StateHost for ProcessHost {
 }
 
 impl PeerHost for ProcessHost {
-    fn carry(&self, parcel: Parcel, worker: usize, ticket: u64) {
+    fn send_keys(&self, parcel: Parcel, worker: usize, ticket: u64) {
         let shared = &self.0.shared();
         let node = Arc::clone(&shared.node);
         let back = move |delivery| {
-            node.tell_worker(worker, Message::Carried { ticket, delivery });
+            node.tell_worker(worker, Message::KeysSent { ticket, delivery });
         };
         MigrateClients::send(shared, parcel, Box::new(back));
     }
 
-    fn carry_and_wait(&self, parcel: Parcel) -> Delivery {
+    fn send_keys_and_wait(&self, parcel: Parcel) -> Delivery {
         let (answer, answered) = channel();
         // Nobody else holds the other end.
         let back = move |delivery| drop(answer.send(delivery));

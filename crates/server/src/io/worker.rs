@@ -225,7 +225,7 @@ pub struct EventLoop {
     gated: Vec<usize>,
     /// Some of them need not wait any more.
     gate_open: bool,
-    /// Some session may have [`Session::is_carried`] set.
+    /// Some session may have [`Session::is_forwarded`] set.
     is_carrying: bool,
     /// When the present turn of the loop began, monotonic us.
     turn_began_us: u64,

@@ -196,7 +196,10 @@ impl Adapter for Cluster {
             .and_then(|place| place.ip)
             .map_or(me.host.clone(), |ip| ip.to_string());
         let with = |name, value| [&fields[..], &[(name, value)]].concat();
-        sentinel.node().managed().show(with("group-data-node", show_host_port(&ip, me.data_port)));
+        sentinel
+            .node()
+            .shard_group()
+            .show(with("group-data-node", show_host_port(&ip, me.data_port)));
         let mut own = with("group-shard", me.shard().unwrap_or_default().to_string());
         own.push((PORT_FIELD, me.sentinel_port.to_string()));
         own.push((topology::spread::COUNT_FIELD, self.databases.count.to_string()));
@@ -205,7 +208,7 @@ impl Adapter for Cluster {
                 .or(self.options.physical_host.as_deref())
                 .map(|zone| ("group-zone", topology::printable(zone))),
         );
-        node.managed().show(own);
+        node.shard_group().show(own);
     }
 
     fn perform(&mut self, roles: &Roles, saved: &Saved, action: &Action) -> bool {

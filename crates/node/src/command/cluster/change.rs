@@ -1,7 +1,7 @@
 //! CLUSTER's subcommands that change something: their arguments, and who decides.
 
 use super::show::node_id;
-use crate::group_settings::shards;
+use crate::command::group_settings::shards;
 use crate::{After, NodeCtx};
 use cluster::{Cluster, FailoverKind, NodeId, Now, Refused, SetSlot};
 use commands::CommandError;

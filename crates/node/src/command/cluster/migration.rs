@@ -3,8 +3,8 @@
 
 use super::change::{order_with, ranges_between, ranges_from};
 use super::show::node_id;
-use crate::group_settings::shards::check_export;
-use crate::moves::OFFERED;
+use crate::command::group_settings::shards::check_export;
+use crate::slots::move_status::OFFERED;
 use crate::{After, NodeCtx, SlotMove};
 use cluster::{NodeId, SlotSet};
 use commands::CommandError;
@@ -241,7 +241,7 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         if !cx.node.in_sync().is_serving() {
             return Err(crate::exec::NOT_APPOINTED);
         }
-        crate::replay::write_place(cx.reply, cx.node.replay.announce_place(cx.node));
+        crate::exec::replay::write_place(cx.reply, cx.node.replay.announce_place(cx.node));
         return Ok(After::Done);
     }
     if args.len() == 4 && args.is(2, "scripts") {
@@ -265,7 +265,9 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if args.is(2, "copy") {
         copy(cx, id, target, slots)
     } else if args.is(2, "size") {
-        cx.reply.count(crate::import::memory::slot_bytes(cx.keys, &slots, |_, _| true) as usize);
+        cx.reply.count(
+            crate::writers::import::memory::slot_bytes(cx.keys, &slots, |_, _| true) as usize
+        );
         Ok(After::Done)
     } else if args.is(2, "hold") {
         hold(cx, id, &target, &slots)

@@ -74,8 +74,8 @@ pub fn getkeysinslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     let (slot, most) = (slot as u16, usize::try_from(most).unwrap_or(usize::MAX));
     let command = cx.node.find_command(args);
-    let shown =
-        command.and_then(|it| crate::numbered::permitted_pinned(cx.node, cx.session, it, args));
+    let shown = command
+        .and_then(|it| crate::exec::databases::permitted_pinned(cx.node, cx.session, it, args));
     let mut names = cx.keys.slot_keys(slot, if shown.is_some() { usize::MAX } else { most });
     names.retain(|name| shown.as_ref().is_none_or(|it| commands::numbered::is_shown(name, it)));
     names.truncate(most);
@@ -132,7 +132,7 @@ fn slots_node(reply: &mut Reply, node: &SlotsNode) {
 pub fn slots(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
     let (tls, view) = asker(cx);
     let asker = Asker { tls, view: view.as_deref() };
-    let kind = crate::cluster::endpoint_type(&cx.worker.settings.config);
+    let kind = crate::slots::cluster::endpoint_type(&cx.worker.settings.config);
     let view = cx.node.call_cluster(|machine, _| machine.slots_view(kind, asker));
     cx.reply.array(view.len());
     for ((from, to), nodes) in &view {
@@ -189,7 +189,7 @@ fn shard(reply: &mut Reply, shard: &Shard) {
 
 /// CLUSTER SHARDS
 pub fn shards(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    let kind = crate::cluster::endpoint_type(&cx.worker.settings.config);
+    let kind = crate::slots::cluster::endpoint_type(&cx.worker.settings.config);
     let (tls, view) = asker(cx);
     let asker = Asker { tls, view: view.as_deref() };
     let facts = cx.node.cluster_facts();

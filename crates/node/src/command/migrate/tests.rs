@@ -1,7 +1,7 @@
 //! MIGRATE with a host that only takes notes; the other server's answers are given by hand.
 
-use crate::connection::{HoldReason, State};
-use crate::migrate::{Answer, Broken, Delivery, Parcel};
+use crate::exec::connection::{HoldReason, State};
+use crate::exec::key_migration::{Answer, Broken, Delivery, Parcel};
 use crate::testkit::{Kit, readable};
 use crate::{Message, Next, lock};
 use keyspace::{EventClass, Keys, SetTtl};

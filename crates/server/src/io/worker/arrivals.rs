@@ -139,9 +139,9 @@ impl EventLoop {
         node.stats().count_accepted();
         let mut session = node.new_session(info);
         if needs_seat {
-            let (seat, displaced) =
-                node.clients().seats.take(id, now, DESCRIPTORS.spare_per_port());
-            session.seat = Some(Box::new(seat));
+            let (reservation, displaced) =
+                node.clients().reservations.take(id, now, DESCRIPTORS.spare_per_port());
+            session.reservation = Some(Box::new(reservation));
             for client in displaced.into_iter().filter_map(|id| node.clients().get(id)) {
                 node.stats().count_rejected();
                 node.kill_client(&client);

@@ -1,4 +1,4 @@
-//! The clients of a master that has handed its role over: their held commands are carried to the
+//! The clients of a master that has handed its role over: their held commands are forwarded to the
 //! new master, its replies back, and then, if a sentinel has led, they go.
 //!
 //! A client that lost its connection with a command under way would have to report an error, as
@@ -11,7 +11,7 @@ use super::{EventLoop, Shared};
 use crate::io::conn::{Conn, Flush};
 use net::{Client, Stream};
 use node::connection::{BlockedOn, State};
-use node::{Carried, ClientKind, Message, Next, Node};
+use node::{ClientKind, Forwarded, Message, Next, Node};
 use os::time::{Duration, Instant};
 use replication::Position;
 use resp::Protocol;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// How long the new master may take to be reached, and then for each command.
 const CONNECT: Duration = Duration::from_millis(500);
 const ANSWER: Duration = Duration::from_millis(1500);
-/// How long carried writes may take to come back by replication, and how often that is looked at.
+/// How long forwarded writes may take to come back by replication, and how often that is looked at.
 const COME_BACK: Duration = Duration::from_millis(100);
 const LOOK: Duration = Duration::from_micros(100);
 /// Clients that wait for that together, and so for each other. Nobody does with a script.
@@ -33,7 +33,7 @@ struct Job {
     client: u64,
     db: usize,
     protocol: Protocol,
-    carried: Carried,
+    forwarded: Forwarded,
 }
 
 impl EventLoop {
@@ -46,18 +46,18 @@ impl EventLoop {
         for (_, conn) in self.conns.iter_mut().filter(|(_, conn)| !is_router(conn)) {
             let session = &mut conn.session;
             let Some((reason, args)) = session.take_held() else { continue };
-            let Some(carried) = node.carry_off(session, &args) else {
+            let Some(forwarded) = node.take_to_forward(session, &args) else {
                 session.defer(Next::Hold(reason), args);
                 continue;
             };
             conn.leaving = leaving;
             let (client, db, protocol) = (session.id(), session.db, session.protocol);
-            jobs.push(Job { client, db, protocol, carried });
+            jobs.push(Job { client, db, protocol, forwarded });
         }
         if jobs.is_empty() {
             return;
         }
-        jobs.sort_by_key(|job| job.carried.has_script);
+        jobs.sort_by_key(|job| job.forwarded.has_script);
         let worker = self.worker.index;
         let clients = jobs.iter().map(|job| self.by_client[&job.client]).collect();
         let spawned = os::thread::Builder::new().name("forward".into()).spawn({
@@ -71,7 +71,7 @@ impl EventLoop {
     }
 
     /// Behind a FAILOVER that no sentinel has led: carries what held clients have under way, to the end of their pipelines and
-    /// transactions. What cannot be carried is answered here, as by any replica.
+    /// transactions. What cannot be forwarded is answered here, as by any replica.
     pub(super) fn carry_on(&mut self) {
         let (node, now) = (&self.shared.node, self.worker.now);
         if !self.is_carrying || node.paused(now.unix(), true) {
@@ -84,13 +84,13 @@ impl EventLoop {
         }
         self.is_carrying = false;
         let mut done = Vec::new();
-        for (at, conn) in self.conns.iter_mut().filter(|(_, conn)| conn.session.is_carried) {
+        for (at, conn) in self.conns.iter_mut().filter(|(_, conn)| conn.session.is_forwarded) {
             let has_more =
                 conn.is_waiting() || conn.session.multi.is_some() || !conn.input.is_empty();
             if carries && has_more && !conn.session.is_held() {
                 self.is_carrying = true;
             } else {
-                conn.session.is_carried = false;
+                conn.session.is_forwarded = false;
                 done.push(at);
             }
         }
@@ -200,7 +200,7 @@ fn carry(shared: &Shared, worker: usize, host: &str, port: u16, jobs: &[Job]) {
     let mailbox = shared.node.mailbox(worker);
     let confirm = |mut far: Far| far.confirm_role(&shared.node).map(|()| far);
     let mut far = Far::connect(shared, host, port).and_then(confirm);
-    let alike = jobs.chunk_by(|_, next| !next.carried.has_script);
+    let alike = jobs.chunk_by(|_, next| !next.forwarded.has_script);
     for jobs in alike.flat_map(|jobs| jobs.chunks(TOGETHER)) {
         let mut answers = Vec::new();
         for job in jobs {
@@ -216,7 +216,7 @@ fn carry(shared: &Shared, worker: usize, host: &str, port: u16, jobs: &[Job]) {
         }
         far = far.and_then(|mut far| far.wait_for_stream(&shared.node).map(|()| far));
         for (job, answer) in jobs.iter().zip(answers) {
-            let (client, ticket, position) = (job.client, job.carried.ticket, Position::START);
+            let (client, ticket, position) = (job.client, job.forwarded.ticket, Position::START);
             mailbox.send(match answer {
                 Some(bytes) => Message::Unblock { client, ticket, bytes, position, refused: false },
                 None => Message::Close { client, flush: false },
@@ -262,7 +262,7 @@ impl Far {
         if is_master { Ok(()) } else { Err(std::io::Error::other("it is no master")) }
     }
 
-    /// Until what was carried is back here, where its clients read next; at once if the new master does not tell its offset.
+    /// Until what was forwarded is back here, where its clients read next; at once if the new master does not tell its offset.
     fn wait_for_stream(&mut self, node: &Node) -> std::io::Result<()> {
         let role = self.client.call(&["ROLE"])?;
         let offset = role.as_array().and_then(|role| role.get(1)?.as_i64()).unwrap_or(0);
@@ -286,21 +286,21 @@ impl Far {
             self.db = job.db;
         }
         let mut bytes = Vec::new();
-        for command in &job.carried.commands {
+        for command in &job.forwarded.commands {
             let args = command.as_args();
             let words: Vec<&[u8]> = (0..args.len()).map(|at| args.at(at)).collect();
             resp::encode_command(&mut bytes, &words);
         }
         self.client.send_raw(&bytes)?;
         let (mut last, mut refused) = (Vec::new(), false);
-        for _ in &job.carried.commands {
+        for _ in &job.forwarded.commands {
             last = self.client.receive_raw()?;
             refused |= REFUSALS.iter().any(|code| last.starts_with(code));
         }
         if refused {
             return Ok(None);
         }
-        Ok(if job.carried.blocks { only_element(&last) } else { Some(last) })
+        Ok(if job.forwarded.blocks { only_element(&last) } else { Some(last) })
     }
 }
 

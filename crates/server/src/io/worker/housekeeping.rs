@@ -18,7 +18,7 @@ fn needs_watching(conn: &Conn) -> bool {
         || conn.pending_output() > 0
         || !conn.input.is_empty()
         || conn.stream.is_handshaking()
-        || conn.session.seat.is_some()
+        || conn.session.reservation.is_some()
         || conn.feed.is_some()
 }
 
@@ -92,7 +92,12 @@ impl EventLoop {
                 close.push(at);
                 continue;
             }
-            if conn.session.seat.as_ref().is_some_and(|seat| seat.is_overdue(now.mono().0)) {
+            if conn
+                .session
+                .reservation
+                .as_ref()
+                .is_some_and(|reservation| reservation.is_overdue(now.mono().0))
+            {
                 self.shared.node.stats().count_rejected();
                 conn.send(super::arrivals::FULL.as_bytes());
                 close.push(at);

@@ -87,7 +87,7 @@ impl EventLoop {
                         }
                     }
                 }
-                Message::Carried { ticket, delivery } => {
+                Message::KeysSent { ticket, delivery } => {
                     self.node().end_migration(&mut self.worker, ticket, delivery);
                 }
                 Message::LeaveShard { client, channel } => {
@@ -282,7 +282,7 @@ impl EventLoop {
         let now = self.worker.now.mono();
         // One that runs may end before they are judged.
         if self.shared.node.role().ask(|role| role.is_switching() || role.forwards_held(now)) {
-            held.iter().for_each(|at| self.conns[*at].session.is_carried = true);
+            held.iter().for_each(|at| self.conns[*at].session.is_forwarded = true);
             self.is_carrying = true;
         }
         for at in held {

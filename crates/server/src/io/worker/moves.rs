@@ -185,7 +185,7 @@ fn may_move(conn: &Conn) -> bool {
     let is_streaming = conn.feed.as_ref().is_some_and(|feed| feed.is_streaming());
     let plain = (is_streaming || (!session.is_replica && conn.feed.is_none()))
         && !session.is_monitor
-        && !session.is_carried
+        && !session.is_forwarded
         && !session.listens()
         && session.multi.is_none()
         && session.watch.is_none()

@@ -501,9 +501,11 @@ pub(super) fn run_request(
     reply: &mut Reply,
 ) -> Step {
     let (mark, is_replica) = (reply.mark(), session.info.replica.load(Ordering::Relaxed));
-    let next = match session.seat.take() {
+    let next = match session.reservation.take() {
         None => node.handle_prepared(worker, session, prepared, args, reply),
-        Some(seat) => node.handle_seated(seat, worker, session, prepared, args, reply),
+        Some(reservation) => {
+            node.handle_reserved(reservation, worker, session, prepared, args, reply)
+        }
     };
     let is_harmful = |first: &u8| *first == b'-' || !args.is(0, "replconf");
     if is_replica && reply.since(mark).first().is_some_and(is_harmful) {

@@ -7,7 +7,7 @@ use group::formation::Formation;
 use group::view::balance;
 use group::wire::{Databases, Evictable, Health, Id, Lead, Load, Report, ShardId};
 use node::Node;
-use node::managed::Sizes;
+use node::Sizes;
 use std::collections::BTreeMap;
 use stdx::{MonoMs, Prng};
 

@@ -1,0 +1,93 @@
+//! Replicas and backup followers that cannot load JSON documents and Bloom filters. The keyspace's
+//! [`TypeGate`](keyspace::TypeGate) keeps such keys and such readers apart.
+//!
+//! A replica such as Redis 7 or Valkey could not load such a key, so it gets no sync while one exists.
+
+use crate::clients::info::ClientInfo;
+use crate::{Node, Session, lock};
+use commands::CommandError;
+use replication::ConnId;
+use resp::Args;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+const LACKS: &str = "does not support JSON documents and Bloom filters";
+
+/// What the node remembers about replicas without these types.
+#[derive(Default)]
+pub(crate) struct OlderReplicas {
+    /// Up to this offset the log may have commands for such keys.
+    closed_at: AtomicU64,
+    /// The last refusal in the log. A replica tries again each second.
+    logged: Mutex<String>,
+}
+
+/// Whether this REPLCONF shows a peer that can take such keys. Redis 8 has the modules, and a tool only stores the snapshot.
+pub(crate) fn is_announced_by(args: &Args<'_>) -> bool {
+    let has = |capa: &str| (2..args.len()).step_by(2).any(|at| args.is(at, capa));
+    (args.is(1, "capa") && (has(replication::TYPES_CAPA) || has("rdb-channel-repl")))
+        || (args.is(1, "rdb-only") && args.is(2, "1"))
+}
+
+impl Node {
+    /// Judges a PSYNC. False if it must become a full sync.
+    pub(crate) fn admit_reader(
+        &self,
+        session: &Session,
+        args: &Args<'_>,
+    ) -> Result<bool, CommandError> {
+        let client = &session.info;
+        if session.takes_module_types || !args.is(0, "psync") {
+            return Ok(true);
+        }
+        let address = self.repl().master().announced(ConnId(client.id));
+        let name = match (client.follower.load(Relaxed), address) {
+            (false, Some((host, port))) => {
+                format!("the replica {}", stdx::show_host_port(&host, port as u16))
+            }
+            (false, None) => format!("the replica at {}", client.peer()),
+            (true, _) => format!(
+                "the backup follower on {}",
+                client.peer().rsplit_once(':').unwrap_or_default().0
+            ),
+        };
+        if self.keyspace.type_gate().admit_obstacle(client.id, name.clone()) {
+            client.is_older.store(true, Relaxed);
+            return Ok(stdx::parse_u64(args.at(2))
+                .is_none_or(|next| next > self.older_replicas.closed_at.load(Relaxed)));
+        }
+        let why = format!("Sync refused: {name} {LACKS}, and the data has such keys.");
+        if std::mem::replace(&mut *lock(&self.older_replicas.logged), why.clone()) != why {
+            self.host.log(3, &why);
+        }
+        // At any other error the replica would come back at once.
+        Err(CommandError::owned(format!("NOMASTERLINK {why}")))
+    }
+
+    /// A connection has ended.
+    pub(crate) fn forget_older(&self, client: &ClientInfo) {
+        if client.is_older.load(Relaxed) {
+            self.keyspace.type_gate().remove(client.id);
+        }
+    }
+
+    /// Keeps the gate up to date. Call it several times a second, without stripes.
+    pub fn tend_type_gate(&self) {
+        if !self.keyspace.type_gate().is_open() {
+            return;
+        }
+        self.keyspace
+            .close_unused_gate(|| self.older_replicas.closed_at.store(self.log.offset(), Relaxed));
+        self.dismiss_older_readers();
+    }
+
+    /// This node's master has opened the gate, although replicas or followers without these types read from this node.
+    fn dismiss_older_readers(&self) {
+        let gate = self.keyspace.type_gate();
+        for id in gate.obstacles().into_iter().filter(|_| gate.is_open()) {
+            if let Some(client) = self.clients.get(id).filter(|it| it.replica.load(Relaxed)) {
+                self.kill_client(&client);
+            }
+        }
+    }
+}

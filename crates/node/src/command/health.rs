@@ -1,0 +1,135 @@
+//! What the HTTP endpoint needs beyond the status snapshot. Nothing here takes a stripe.
+
+use crate::base::stats::bucket_top;
+use crate::exec::registry::registry;
+use crate::{ClientInfo, Node, lock};
+use acl::{Context, Reason};
+use role::{Hold, Refusal, Writes};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The result of a login without a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InfoAccess {
+    /// The user may run INFO.
+    Granted,
+    /// The login is missing or wrong.
+    NeedsLogin,
+    /// The user may not run INFO.
+    Forbidden,
+}
+
+/// The execution times of one command.
+pub struct CommandLatency {
+    /// Its name.
+    pub command: &'static str,
+    /// Inclusive upper bounds in microseconds, each with the calls in that bucket.
+    pub buckets: Vec<(u64, u64)>,
+    /// The sum over all calls.
+    pub usec: u64,
+}
+
+impl Node {
+    /// Checks a user and password from `addr`. A refusal goes to ACL LOG.
+    pub fn info_access(&self, addr: &str, login: Option<(&[u8], &[u8])>) -> InfoAccess {
+        let may_run = |user: &crate::access::UserCell| {
+            let args = resp::OwnedArgs::from_parts(&["info"]);
+            let info = self.find_full(b"info");
+            info.is_some_and(|info| self.check_user(user, 0, info, &args.as_args()).is_ok())
+        };
+        let Some((name, password)) = login else {
+            let is_open = self.access.is_open() && may_run(&self.access.default_user());
+            return if is_open { InfoAccess::Granted } else { InfoAccess::NeedsLogin };
+        };
+        let user = self.access.find(name).filter(|user| user.rules().admits(password));
+        let (access, reason, object) = match user {
+            Some(user) if may_run(&user) => return InfoAccess::Granted,
+            Some(_) => (InfoAccess::Forbidden, Reason::Command, b"info"),
+            None => (InfoAccess::NeedsLogin, Reason::Auth, b"AUTH"),
+        };
+        let now = self.now();
+        let client = ClientInfo::new(0, 0, addr.into(), "http".into(), -1, false, now.mono().0);
+        self.note_incident(now, &client, name, Context::Toplevel, reason, object);
+        access
+    }
+
+    /// Why clients should not be sent here, whatever the role.
+    pub fn why_unavailable(&self) -> Option<&'static str> {
+        Some(match self.role().writes() {
+            _ if self.persistence.is_loading() => "loading",
+            _ if self.cluster.routes().is_some_and(|routes| routes.down) => "cluster-down",
+            Writes::Hold(Hold::Unconfirmed) => "unconfirmed",
+            Writes::Refuse(Refusal::CameBackEmpty) => "came-back-empty",
+            Writes::Refuse(Refusal::Outdated) => "outdated",
+            Writes::Refuse(Refusal::Replaced) => "replaced",
+            _ => return None,
+        })
+    }
+
+    /// Why this master holds or refuses writes.
+    pub fn why_writes_held(&self) -> Option<&'static str> {
+        if self.is_replica() {
+            return None;
+        }
+        let now = self.now();
+        Some(if let Some(why) = self.why_unavailable() {
+            why
+        } else if let Some(fault) = ha::DataPlane::write_fault(self) {
+            fault.reason()
+        } else if self.role().writes() != Writes::Serve {
+            "switchover"
+        } else if self.paused(now.unix(), true) {
+            "paused"
+        } else if self.has_busy_script() {
+            "busy-script"
+        } else if self.is_out_of_memory() {
+            "out-of-memory"
+        } else {
+            return None;
+        })
+    }
+
+    /// Whether a script has run past `busy-reply-threshold`.
+    pub fn has_busy_script(&self) -> bool {
+        self.scripts.is_busy()
+    }
+
+    /// Whether a shutdown is in progress.
+    pub fn is_shutting_down(&self) -> bool {
+        self.shutdown.is_running()
+    }
+
+    /// In a cluster: this node's shard ID and the fields of CLUSTER INFO.
+    pub fn cluster_summary(&self) -> Option<(String, resp::info::Fields)> {
+        let exceeded = self.cluster.links_exceeded.load(Relaxed);
+        self.cluster.is_on().then(|| {
+            self.call_cluster(|machine, _| {
+                (machine.my_shard().as_str().to_owned(), machine.info(exceeded))
+            })
+        })
+    }
+
+    /// The slow log's length, and the ID and microseconds of its newest entry.
+    pub fn slowlog_summary(&self) -> (usize, Option<(u64, u64)>) {
+        let log = lock(&self.command_logs[crate::LogKind::Slow as usize]);
+        (log.entries.len(), log.entries.front().map(|entry| (entry.id, entry.amount)))
+    }
+
+    /// The last spike of each latency event: its Unix time and milliseconds.
+    pub fn latency_spikes(&self) -> Vec<(&'static str, (i64, u64))> {
+        let monitor = lock(&self.latency);
+        let events = monitor.events.iter();
+        events.filter_map(|(name, (spikes, _))| Some((*name, *spikes.back()?))).collect()
+    }
+
+    /// The commands that have been called.
+    pub fn command_latencies(&self) -> impl Iterator<Item = CommandLatency> {
+        registry().by_index.iter().filter_map(|command| {
+            let stats = || self.stats.workers.iter().map(|worker| &worker.commands[command.index]);
+            stats().any(|stat| stat.calls.load(Relaxed) > 0).then(|| CommandLatency {
+                command: command.spec.name,
+                buckets: (0..).map(bucket_top).zip(self.stats.histogram(command.index)).collect(),
+                usec: stats().map(|stat| stat.usec.load(Relaxed)).sum(),
+            })
+        })
+    }
+}

@@ -1,0 +1,756 @@
+//! The path of a client's request: admission, locks, the command itself, the log and the reply.
+
+mod account;
+mod admit;
+pub(crate) mod block;
+pub mod connection;
+mod cost;
+pub(crate) mod databases;
+mod effects;
+pub(crate) mod gate;
+pub(crate) mod key_migration;
+mod locks;
+mod long_sort;
+pub(crate) mod notify;
+pub(crate) mod open_sentinel;
+mod output_limit;
+pub(crate) mod prepare;
+pub(crate) mod propagate;
+pub(crate) mod registry;
+pub mod replay;
+pub(crate) mod reserved;
+mod retry;
+mod route;
+pub(crate) mod script;
+mod scripts;
+pub(crate) mod sentinel_mode;
+mod served;
+pub(crate) mod session;
+mod stream_writes;
+mod sync_mode;
+mod transaction;
+pub(crate) mod worker;
+
+pub(crate) use self::account::{Timing, is_slow};
+pub(crate) use self::admit::Admission;
+pub(crate) use self::admit::{LOADING, Writer, command_allowed};
+pub(crate) use self::cost::Cost;
+use self::locks::Unavailable;
+pub(crate) use self::long_sort::HalfSorted;
+pub(crate) use self::route::NOT_LOCAL;
+pub(crate) use self::sync_mode::NOT_APPOINTED;
+use crate::exec::connection::{HoldReason, State};
+use crate::memory::requests;
+
+use crate::exec::prepare::Prepared;
+use crate::exec::registry::{CommandRef, Run};
+
+use crate::base::stats::bump;
+use crate::exec::session::ReplyMode;
+use crate::messages::tracking::Own;
+use crate::slots::slot_stats;
+use crate::{After, Mode, Node, NodeCtx, Session, Worker};
+use commands::{CommandError, Ctx, Effect, Flags, ForeignCursor};
+use keyspace::{ExpireRule, KeyOptions, Keys, Obstacle, Place, StripeMask};
+use replication::Targets;
+use resp::{Args, Reply};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// What the connection does after a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Goes on with the next request.
+    Continue,
+    /// Waits: no request is read until a message answers.
+    Blocked,
+    /// The request may take long and was not run, or only a part of a SORT or FLUSHDB was. It is to be
+    /// given again outside the event loop.
+    Long,
+    /// The request was not run because a lock is taken. It is to be given again.
+    Park(Obstacle),
+    /// The request was not run; it is to be given again after [`crate::Message::Resume`].
+    Hold(HoldReason),
+    /// Ends when the replies are sent.
+    Close,
+}
+
+/// Commands that are run, not queued, inside MULTI.
+pub(crate) fn runs_inside_multi(name: &str) -> bool {
+    matches!(name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
+}
+
+/// EXEC is shown to monitors behind its commands, SELECT with the database that it has selected, and RESET to those that
+/// are monitors still.
+fn is_shown_behind(command: CommandRef) -> bool {
+    matches!(command.spec.name, "exec" | "select" | "reset")
+}
+
+impl Node {
+    /// Runs one request of a connection and writes its reply.
+    pub fn handle(
+        &self,
+        worker: &mut Worker,
+        session: &mut Session,
+        args: &Args<'_>,
+        reply: &mut Reply,
+    ) -> Next {
+        let prepared = self.prepare(session.db, args, self.last_command(session));
+        self.handle_prepared(worker, session, prepared, args, reply)
+    }
+
+    /// As [`Node::handle`], with what [`Node::prepare_batch`] has found for these arguments.
+    pub fn handle_prepared(
+        &self,
+        worker: &mut Worker,
+        session: &mut Session,
+        prepared: Prepared,
+        args: &Args<'_>,
+        reply: &mut Reply,
+    ) -> Next {
+        worker.follow_settings(self);
+        if prepared.command.is_none()
+            && session.info.is_router.load(Relaxed)
+            && args.is(0, "router")
+        {
+            return crate::command::router::run(self, worker, session, args, reply);
+        }
+        if self.tracking.is_active() {
+            // Who asks hears of keys that go for lack of room before the reply. Source: redis 7.2 `server.c:processCommand`.
+            let mut before = Vec::new();
+            let mut own = Own { id: session.info.id, after: &mut before };
+            self.limit_tracking(worker.settings.memory.tracking_keys, &mut own);
+            reply.buffer_mut().extend_from_slice(&before);
+        }
+        let mark = reply.mark();
+        let asked =
+            match worker.routes.is_some() && worker.settings.config.cluster_slot_stats_enabled {
+                true => slot_stats::asked(session, prepared.command, args),
+                false => None,
+            };
+        let start_us = worker.now.mono_us;
+        let next = match worker.settings.config.client_output_buffer_limit.normal.hard_bytes {
+            0 => self.process(worker, session, prepared, args, reply),
+            bytes => self.within_limit(bytes, session, reply, |session, reply| {
+                self.process(worker, session, prepared, args, reply)
+            }),
+        };
+        self.after_pushes(worker);
+        if let Some(numbering) = &mut session.numbering
+            && let Some(ending) = replay::ending(next)
+        {
+            match reply.is_shared() {
+                // It is too large to keep.
+                true => numbering.count(::replay::Ending::Other, b"$", false),
+                false => numbering.count(ending, reply.since(mark), session.multi.is_some()),
+            }
+        }
+        if worker.mode != Mode::EventLoop {
+            worker.stats.locked_at_us.store(0, Relaxed);
+            self.do_later();
+        }
+        if let Some(asked) = asked
+            && next == Next::Continue
+        {
+            let usec = worker.now.mono_us.saturating_sub(start_us);
+            self.cluster.slot_stats.note(asked, usec, reply.len_since(mark));
+        }
+        if !worker.changed.is_empty() {
+            let mut own = Own { id: session.info.id, after: &mut session.after };
+            self.broadcast(&mut worker.changed, &mut own);
+        }
+        let is_put_off = matches!(next, Next::Long | Next::Park(_));
+        session.was_monitored &= is_put_off;
+        if is_put_off || matches!(next, Next::Hold(_)) {
+            // It comes again: what counts for one command is still to count for it.
+            session.info.held.store(!is_put_off, Relaxed);
+            return next;
+        }
+        (session.flush_slot, session.own.next) = (0, None);
+        if session.asking && session.multi.is_none() {
+            // It counts for one command. Source: redis 7.0 `networking.c:resetClient`.
+            session.asking = prepared.command.is_some_and(|command| command.spec.name == "asking");
+        }
+        if session.caching && session.multi.is_none() {
+            // CLIENT CACHING counts for the next command, or transaction; other words of CLIENT
+            // do not use it up. Source: redis 7.0 `networking.c:resetClient`.
+            session.caching =
+                prepared.command.is_some_and(|command| command.spec.name.starts_with("client|"));
+        }
+        if next == Next::Blocked
+            && session.is_silenced()
+            && let State::Blocked(waiting) = &mut session.state
+        {
+            waiting.is_silenced = true;
+        }
+        match session.reply_mode {
+            ReplyMode::On => {}
+            ReplyMode::Off => reply.rewind(mark),
+            ReplyMode::Skip => {
+                reply.rewind(mark);
+                session.reply_mode = ReplyMode::On;
+            }
+            ReplyMode::SkipNext => session.reply_mode = ReplyMode::Skip,
+        }
+        // Messages are no replies: CLIENT REPLY does not silence them.
+        if !session.pushes.is_empty() {
+            self.wait_as_push(worker);
+            let pushes = std::mem::take(&mut session.pushes);
+            reply.unshare();
+            let own: Vec<u8> = reply.since(mark).to_vec();
+            reply.rewind(mark);
+            reply.buffer_mut().extend_from_slice(&pushes);
+            reply.buffer_mut().extend_from_slice(&own);
+        }
+        if !session.after.is_empty() {
+            reply.buffer_mut().extend_from_slice(&std::mem::take(&mut session.after));
+        }
+        next
+    }
+
+    fn process(
+        &self,
+        worker: &mut Worker,
+        session: &mut Session,
+        prepared: Prepared,
+        args: &Args<'_>,
+        reply: &mut Reply,
+    ) -> Next {
+        let Some(command) = prepared.command else {
+            session.info.last_command.store(u32::MAX, Relaxed);
+            return self.refuse(session, None, &self.no_command(args), reply);
+        };
+        session.info.last_command.store(command.index as u32, Relaxed);
+        if session.half_sorted.is_some() {
+            return match worker.mode {
+                Mode::EventLoop => Next::Long,
+                _ => self.end_sort(worker, session, command, args, reply),
+            };
+        }
+        if !command.spec.arity_fits(args.len())
+            && (session.multi.is_some() || databases::sweep(&session.info, command, args).is_none())
+        {
+            let error = CommandError::arity(command.spec.name);
+            bump(&worker.stats.commands[command.index].rejected, 1);
+            return self.refuse(session, Some(command), &error, reply);
+        }
+        let master = session.info.master.load(Relaxed);
+        if master {
+            if self.holds_stream(worker, session, command, args) {
+                return Next::Hold(HoldReason::Pause);
+            }
+        } else if !session.importing {
+            self.note_era(worker);
+            self.look_for_room(worker);
+            if session.early_password.is_some() {
+                self.confirm_login(session);
+            }
+            match self.admit(worker, session, command, args) {
+                Admission::Run => {
+                    // The invalidation of a key evicted for this command precedes its reply.
+                    if worker.settings.memory.data != 0
+                        && !session.info.track().is_empty()
+                        && let Some(mailbox) = self.mailboxes.get(worker.index)
+                        && mailbox.is_signalled()
+                    {
+                        session.pushes.extend(mailbox.take_pushes(session.id()));
+                    }
+                }
+                Admission::Held(reason) => return Next::Hold(reason),
+                Admission::Refuse(error) => {
+                    bump(&worker.stats.commands[command.index].rejected, 1);
+                    return self.refuse(session, Some(command), &error, reply);
+                }
+            }
+        }
+        if let Some(multi) = &mut session.multi
+            && !runs_inside_multi(command.spec.name)
+        {
+            multi.push(command, args);
+            let limit = worker.settings.config.client_query_buffer_limit;
+            if multi.bytes as u64 > limit && !master && !session.importing {
+                self.note_over_query_limit(&session.info);
+                return Next::Close;
+            }
+            session.publish_state();
+            reply.simple("QUEUED");
+            return Next::Continue;
+        }
+        if worker.mode == Mode::EventLoop && self.is_always_long(command, args) {
+            return Next::Long;
+        }
+        if self.monitors.any()
+            && !is_shown_behind(command)
+            && !std::mem::replace(&mut session.was_monitored, true)
+        {
+            self.tell_monitors(worker, session, command, args);
+        }
+        let mut next = self.execute(worker, session, command, prepared.place, args, reply);
+        while next == Next::Long && session.flush_slot != 0 && worker.mode != Mode::EventLoop {
+            self.write_file();
+            self.wake_streams(usize::MAX);
+            self.host.give_way();
+            next = self.execute(worker, session, command, prepared.place, args, reply);
+        }
+        if !worker.skipped.is_empty() {
+            self.expire_skipped(std::mem::take(&mut worker.skipped), worker.now.unix());
+        }
+        if worker.needs.copies.is_some() {
+            self.await_own_keys(worker, command, prepared.place, args);
+        }
+        match next {
+            Next::Long if worker.mode != Mode::EventLoop => {
+                self.end_sort(worker, session, command, args, reply)
+            }
+            next => next,
+        }
+    }
+
+    /// Answers with an error; a transaction in progress is spoilt.
+    fn refuse(
+        &self,
+        session: &mut Session,
+        command: Option<CommandRef>,
+        error: &CommandError,
+        reply: &mut Reply,
+    ) -> Next {
+        let is_exec = command.is_some_and(|command| command.spec.name == "exec");
+        if is_exec {
+            crate::command::transactions::end(self, session);
+            let text = match route::is_redirection(error) {
+                true => error.text().to_string(),
+                false => {
+                    let why = error.text().trim_start_matches("ERR ");
+                    format!("EXECABORT Transaction discarded because of: {why}")
+                }
+            };
+            self.stats.count_error(&text);
+            reply.error(&text);
+            return Next::Continue;
+        }
+        if let Some(multi) = &mut session.multi {
+            multi.aborted = true;
+        }
+        self.stats.count_error(error.text());
+        reply.error_bytes(error.bytes());
+        Next::Continue
+    }
+
+    /// How a command of this connection looks at keys.
+    pub(crate) fn key_options(
+        &self,
+        worker: &Worker,
+        session: &Session,
+        from_master: bool,
+    ) -> KeyOptions {
+        let now = worker.now.unix();
+        let expire = if from_master || session.importing || self.persistence.is_loading() {
+            ExpireRule::Ignore
+        } else if self.is_replica() || (self.paused(now, true) && !self.expires_while_paused()) {
+            ExpireRule::Hide
+        } else {
+            ExpireRule::Remove
+        };
+        KeyOptions {
+            now,
+            expire,
+            notify: if session.importing { 0 } else { worker.settings.notify },
+            touch: !session.info.no_touch.load(Relaxed),
+            policy: worker.settings.policy,
+        }
+    }
+
+    /// The stripes of a command are held: this is its moment.
+    #[inline]
+    fn take_time(&self, worker: &mut Worker, keys: &mut Keys<'_>) {
+        let mono_us = keys.held().time_of_command(worker.now.mono_us, || self.host.mono_us());
+        if mono_us > worker.now.mono_us {
+            worker.now = worker.now.moved_to(mono_us);
+            keys.options.now = worker.now.unix();
+        }
+        if worker.mode != Mode::EventLoop && keys.held().mask().0 != 0 {
+            worker.stats.locked_at_us.store(mono_us, Relaxed);
+        }
+    }
+
+    fn execute(
+        &self,
+        worker: &mut Worker,
+        session: &mut Session,
+        command: CommandRef,
+        place: Option<Place>,
+        args: &Args<'_>,
+        reply: &mut Reply,
+    ) -> Next {
+        let start_us = worker.now.mono_us;
+        let from_master = session.info.master.load(Relaxed);
+        if !from_master && !session.importing {
+            self.await_members(worker, session, command, args);
+        }
+        if command.spec.name == "exec" {
+            let mark = reply.mark();
+            let next = self.execute_transaction(worker, session, command, args, reply, from_master);
+            if !matches!(next, Next::Hold(_) | Next::Long | Next::Park(_)) {
+                let failed = reply.since(mark).first() == Some(&b'-');
+                self.tell_monitors(worker, session, command, args);
+                self.account(
+                    worker,
+                    session,
+                    command,
+                    args,
+                    start_us,
+                    (failed, reply.len_since(mark)),
+                );
+            }
+            return next;
+        }
+        let options = self.key_options(worker, session, from_master);
+        let locked =
+            if let Some(held) = place.and_then(|place| self.hold_single(command, place.stripe)) {
+                Ok(held)
+            } else if command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
+                self.hold_for_script(worker, session, command, args, options, from_master)
+            } else if let Some(slot) = databases::walked_slot(&session.info, command) {
+                self.lock_stripes(worker, StripeMask::of(self.keyspace.stripe_of_slot(slot)), false)
+            } else {
+                let waits = from_master || session.importing;
+                self.hold_for(worker, session.db, command, args, options, waits)
+            };
+        let stripes = match locked {
+            Ok(stripes) => stripes,
+            Err(why) => {
+                worker.script = None;
+                if let Unavailable::Taken(obstacle) = why {
+                    return Next::Park(obstacle);
+                }
+                bump(&worker.stats.commands[command.index].rejected, 1);
+                return self.refuse(session, Some(command), &self.scripts.busy_error(), reply);
+            }
+        };
+        let known = place.map(|place| (args.at(command.single_key), place.hash));
+        // Built in place: each move would copy some hundred bytes.
+        let mut held = Keys::knowing(stripes, session.db, options, known);
+        let keys = &mut held;
+        if worker.mode == Mode::EventLoop && cost::estimate(command, args, keys) >= cost::LONG {
+            return Next::Long;
+        }
+        if session.importing && self.is_replica() {
+            return Next::Close;
+        }
+        let judged = !from_master && !session.importing;
+        if judged && session.is_killed() {
+            worker.script = None;
+            return Next::Close;
+        }
+        self.take_time(worker, keys);
+        if !session.importing && self.times_changed(worker, from_master, command.spec.flags) {
+            drop(held);
+            worker.script = None;
+            return self.start_again(worker, session, command, place, args, reply);
+        }
+        if judged
+            && let Some(error) = self.redirect_holding(worker, session, None, command, args, keys)
+        {
+            drop(held);
+            worker.script = None;
+            bump(&worker.stats.commands[command.index].rejected, 1);
+            return self.refuse(session, Some(command), &error, reply);
+        }
+        if judged && self.waits_for_migration(session, command, args) {
+            worker.script = None;
+            return Next::Hold(HoldReason::KeyMigration);
+        }
+        let permit = match replay::permit(&self.replay, worker, session, || {
+            replay::may_write(command, args)
+        }) {
+            Ok(permit) => permit,
+            Err(error) => {
+                drop(held);
+                worker.script = None;
+                return self.refuse(session, Some(command), &error, reply);
+            }
+        };
+        let mark = reply.mark();
+        let gate_before = worker.needs.write;
+        let outcome = self.run_one(worker, session, command, args, keys, reply, from_master, false);
+        let mut failed = false;
+        let next = match outcome {
+            Ok(Outcome::Done) => Next::Continue,
+            Ok(Outcome::Close) => Next::Close,
+            Ok(Outcome::Wait(mut block)) => {
+                let owned = block.rerun.take().unwrap_or_else(|| args.to_owned_args());
+                self.block_on_keys(worker, keys, session, command, owned, block);
+                Next::Blocked
+            }
+            Ok(Outcome::Waiting) => Next::Blocked,
+            Ok(Outcome::Step) => {
+                reply.rewind(mark);
+                Next::Long
+            }
+            Ok(Outcome::Sort(sort)) => {
+                session.half_sorted = Some(HalfSorted::new(sort, start_us));
+                Next::Long
+            }
+            Ok(Outcome::Again) => {
+                reply.rewind(mark);
+                if let Some(permit) = permit {
+                    replay::conclude(self, worker, None, permit, None);
+                }
+                drop(held);
+                return self.start_again(worker, session, command, place, args, reply);
+            }
+            Err(error) => {
+                failed = true;
+                reply.rewind(mark);
+                self.count_failure(worker, &error);
+                reply.error_bytes(error.bytes());
+                Next::Continue
+            }
+        };
+        if let Some(permit) = permit {
+            let has_ended = matches!(next, Next::Continue | Next::Close);
+            let reply = has_ended.then(|| requests::storable(reply, mark));
+            replay::conclude(self, worker, session.numbering.as_deref_mut(), permit, reply);
+        }
+        self.append_effects(worker, session, Some(args), from_master);
+        if !worker.ready.is_empty() {
+            self.serve_blocked(worker, keys);
+        }
+        if worker.gates_reads {
+            self.note_gate(worker, keys, gate_before, command.spec.flags);
+        }
+        worker.end_request(gate_before);
+        drop(held);
+        if command.spec.name == "flushall" && !failed && judged {
+            self.save_emptied(worker);
+        }
+        if is_shown_behind(command) {
+            self.tell_monitors(worker, session, command, args);
+        }
+        if next != Next::Long {
+            self.account(worker, session, command, args, start_us, (failed, reply.len_since(mark)));
+        }
+        next
+    }
+
+    /// After FLUSHALL the file is emptied, too: what was removed must not come back when the process ends
+    /// before the next snapshot. Call it without stripes held.
+    /// Source: redis 7.2 `db.c:flushAllDataAndResetRDB`.
+    #[cold]
+    fn save_emptied(&self, worker: &Worker) {
+        if worker.settings.config.save.is_empty() {
+            return;
+        }
+        let state = &self.persistence;
+        // These would have to be waited for; a BGSAVE gives up. What can't be done now the cron does.
+        let is_taken = self.aof.is_rewriting() || state.is_transferring();
+        if is_taken || self.data_host().save().is_err() {
+            self.data_host().save_without_keys();
+        }
+    }
+
+    /// Runs one command under held stripes, and collects what it did.
+    #[allow(clippy::too_many_arguments)]
+    fn run_one(
+        &self,
+        worker: &mut Worker,
+        session: &mut Session,
+        command: CommandRef,
+        args: &Args<'_>,
+        keys: &mut Keys<'_>,
+        reply: &mut Reply,
+        from_master: bool,
+        in_exec: bool,
+    ) -> Result<Outcome, CommandError> {
+        worker.ran_write |= command.spec.flags.contains(Flags::WRITE);
+        let (start, is_container) = (reply.mark(), worker.settings.memory.is_container);
+        let is_replicated = from_master || session.importing;
+        if !is_replicated {
+            if in_exec {
+                reply.quota().for_log = worker.record.bytes_to_append();
+            } else {
+                self.memory.begin_request(reply);
+            }
+            requests::begin_command(command.spec, reply);
+        }
+        let (mut result, outcome) = match command.run {
+            Run::Data(run) => {
+                // CLIENT NO-TOUCH does not take TOUCH its meaning.
+                // Source: redis 7.2 `db.c:lookupKey`.
+                keys.options.touch =
+                    !session.info.no_touch.load(Relaxed) || command.spec.name == "touch";
+                let env = &mut worker.env;
+                env.now = worker.now.unix();
+                env.from_master = is_replicated;
+                env.is_import = session.importing && !from_master;
+                let is_replica = self.is_replica();
+                env.foreign_cursor = match session.info.is_router.load(Relaxed) {
+                    // The router scales a cluster node's SCAN cursor, and restarts the walk itself.
+                    true if worker.routes.is_some() && command.spec.name == "scan" => {
+                        ForeignCursor::Trust
+                    }
+                    false if is_replica && !is_replicated => ForeignCursor::Refuse,
+                    _ => ForeignCursor::Restart,
+                };
+                env.tenure = if is_replica { 0 } else { self.in_sync().tenure() };
+                env.shares_idle_times = self.shares_idle_times();
+                env.may_block = !in_exec && !from_master;
+                env.recorded = self.records(from_master);
+                env.reads_every_key = from_master
+                    || session.user.is_free()
+                    || !matches!(command.spec.name, "sort" | "sort_ro")
+                    || self.may_read_every_key(session, command, args);
+                // Nobody reads this reply, so a pop must not need memory for it.
+                let omits_strings = is_container && is_replicated && !env.in_script;
+                if omits_strings {
+                    reply.set_limit(Some(reply.len()));
+                }
+                let is_routed = worker.routes.is_some() && !is_replicated;
+                env.shown_pinned = if is_routed && command.spec.flags.contains(Flags::WALKS) {
+                    databases::shown_pinned(self, &worker.settings.config, session, command, args)
+                } else {
+                    None
+                };
+                let names = match is_routed && databases::is_astray(self, session) {
+                    true => databases::check_names(keys, command, args),
+                    false => Ok(()),
+                };
+                let rng = &mut worker.rng;
+                let mut ctx = Ctx { keys: &mut *keys, reply, rng, env };
+                let result = match databases::confinement(&session.info, command, args) {
+                    None if names.is_err() => names.map(|()| Effect::None),
+                    _ if command.spec.name == "flushdb" => {
+                        let own = (&mut *session, &mut worker.record);
+                        databases::run_flush(self, own, (command, run), &mut ctx, args, in_exec)
+                    }
+                    None => run(&mut ctx, args),
+                    Some(database) => {
+                        let admitted = (worker.routes.as_deref(), worker.era);
+                        databases::run_confined(self, admitted, database, command, &mut ctx, args)
+                    }
+                };
+                if omits_strings {
+                    reply.set_limit(None);
+                }
+                match result {
+                    Ok(Effect::Block(mut block)) => {
+                        let done = std::mem::take(&mut block.done);
+                        (Ok(Effect::of(done)), Outcome::Wait(block))
+                    }
+                    Ok(Effect::Sort(sort)) => (Ok(Effect::None), Outcome::Sort(sort)),
+                    Ok(effect) if session.flush_slot != 0 => (Ok(effect), Outcome::Step),
+                    Ok(effect) => (Ok(effect), Outcome::Done),
+                    Err(error) => {
+                        if let Some(detail) = error.detail() {
+                            self.host.log(3, detail);
+                        }
+                        (Err(error), Outcome::Done)
+                    }
+                }
+            }
+            Run::Node(run) => {
+                let after = run(
+                    &mut NodeCtx {
+                        node: self,
+                        worker: &mut *worker,
+                        session: &mut *session,
+                        keys: &mut *keys,
+                        reply,
+                        in_exec,
+                    },
+                    args,
+                );
+                match after {
+                    Ok(After::Done) => (Ok(Effect::None), Outcome::Done),
+                    Ok(After::Propagate) => {
+                        if self.records(from_master) && worker.targets != Targets::NONE {
+                            // Messages are for replicas alone.
+                            match command.spec.group {
+                                commands::Group::Pubsub => {
+                                    let is_numbered = replay::is_numbered_message(self, args.at(1));
+                                    worker.record.push_message(args, is_numbered);
+                                }
+                                _ => worker.record.push_args(None, worker.targets, args),
+                            }
+                        }
+                        (Ok(Effect::None), Outcome::Done)
+                    }
+                    Ok(After::Blocked) => (Ok(Effect::None), Outcome::Waiting),
+                    Ok(After::Close) => (Ok(Effect::None), Outcome::Close),
+                    Ok(After::Again) => (Ok(Effect::None), Outcome::Again),
+                    Err(error) => (Err(error), Outcome::Done),
+                }
+            }
+        };
+        if reply.end_command(start).is_err() {
+            result = Err(requests::cut_error(command.spec));
+        }
+        if from_master && let Err(error) = &result {
+            worker.replay_errors.push((command.spec.name, error.text().to_owned()));
+        }
+        let effect = result.as_ref().map_or(&Effect::None, |effect| effect);
+        let own = Own { id: session.info.id, after: &mut session.after };
+        self.settle(worker, own, keys, (command, args), effect, from_master, !in_exec);
+        // Of a script the keys count that its commands read, not those that it declares.
+        let reads = command.spec.flags & (Flags::READONLY | Flags::NO_MANDATORY_KEYS);
+        if session.tracks_reads() && reads == Flags::READONLY {
+            self.remember_reads(session.id(), keys, command, args);
+        }
+        result.map(|_| outcome)
+    }
+}
+
+/// Why a command that was admitted once does not run after all.
+enum Again {
+    Held(HoldReason),
+    /// It is of a master that this node follows no more.
+    Dropped,
+    Refuse(CommandError),
+}
+
+impl Node {
+    /// Whether the role has changed, or a pause has begun, between a command's admission and its
+    /// locks; under them both stay.
+    #[inline]
+    fn times_changed(&self, worker: &Worker, from_master: bool, flags: Flags) -> bool {
+        if from_master {
+            self.log.tenure() != worker.tenure || self.pause_holds(worker, flags)
+        } else {
+            self.role().era() != worker.era
+        }
+    }
+
+    #[cold]
+    fn admit_again(
+        &self,
+        worker: &mut Worker,
+        session: &Session,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) -> Result<(), Again> {
+        if session.info.master.load(Relaxed) {
+            let is_dropped = self.log.tenure() != worker.tenure;
+            return Err(if is_dropped { Again::Dropped } else { Again::Held(HoldReason::Pause) });
+        }
+        self.note_era(worker);
+        match self.admit(worker, session, command, args) {
+            Admission::Run => Ok(()),
+            Admission::Held(reason) => Err(Again::Held(reason)),
+            Admission::Refuse(error) => Err(Again::Refuse(error)),
+        }
+    }
+}
+
+enum Outcome {
+    Done,
+    Close,
+    /// A data command wants to wait.
+    Wait(commands::Block),
+    /// A command of the node has arranged a wait itself.
+    Waiting,
+    /// The second half of a long SORT is still to be done.
+    Sort(Box<commands::LongSort>),
+    /// A FLUSHDB has more slots to empty.
+    Step,
+    /// Nothing was done; it is to start again.
+    Again,
+}

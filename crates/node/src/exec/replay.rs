@@ -1,0 +1,150 @@
+//! Connects the crate [`::replay`] to commands, workers and connections.
+
+pub(crate) mod counts;
+pub(crate) mod feed;
+mod host;
+pub(crate) mod own;
+#[cfg(test)]
+mod tests;
+pub(crate) mod watch;
+
+pub use ::replay::{AUX, Flaw, Place, Replay, RouterMarks, SCRIPTS_AUX, UNNAMED, fuzz};
+pub(crate) use ::replay::{
+    Arrivals, MULTI, Numbering, Slip, TABLE_CAPA, is_record, plain_write, wrap,
+};
+
+pub(crate) use feed::{Feed, check_permission as check_subscription, forget as forget_feed};
+pub(crate) use watch::mark as mark_watched;
+
+use crate::command::pubsub::HELLO_CHANNEL;
+use crate::{CommandEntry, Next, Node, Session, Worker};
+use ::replay::{Ending, is_refusal};
+use commands::{CommandError, Flags};
+use keyspace::Held;
+use resp::{Args, Reply, ReplyMark};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// A numbered write that may run. It must be passed to [`conclude`] before its stripes are released.
+#[must_use]
+pub(crate) struct Write {
+    permit: ::replay::Permit,
+    dirty: u64,
+}
+
+impl Write {
+    fn begin(worker: &mut Worker, permit: ::replay::Permit) -> Write {
+        worker.has_published = false;
+        Write { permit, dirty: worker.stats.dirty.load(Relaxed) }
+    }
+}
+
+/// The error for a command that must not overtake a refused one.
+#[inline]
+pub(crate) fn refusal(session: &Session, flags: Flags) -> Option<CommandError> {
+    let ordered = Flags::WRITE | Flags::READONLY | Flags::MAY_REPLICATE | Flags::ADMIN;
+    session
+        .numbering
+        .as_ref()?
+        .refusal()
+        .filter(|_| flags.intersects(ordered))
+        .map(CommandError::new)
+}
+
+/// How a command has ended; `None` if it runs again.
+pub(crate) fn ending(next: Next) -> Option<Ending> {
+    match next {
+        Next::Long | Next::Park(_) | Next::Hold(_) => None,
+        Next::Continue => Some(Ending::Replied),
+        Next::Blocked => Some(Ending::Blocked),
+        _ => Some(Ending::Other),
+    }
+}
+
+/// Lets a connection's command run. Its stripes are held.
+#[inline]
+pub(crate) fn permit(
+    replay: &Replay,
+    worker: &mut Worker,
+    session: &mut Session,
+    is_write: impl FnOnce() -> bool,
+) -> Result<Option<Write>, CommandError> {
+    let Some(numbering) = session.numbering.as_mut().filter(|_| is_write()) else {
+        return Ok(None);
+    };
+    Ok(Some(Write::begin(worker, replay.permit(numbering).map_err(CommandError::new)?)))
+}
+
+/// The same for a write that was blocked.
+pub(crate) fn permit_slip(
+    replay: &Replay,
+    worker: &mut Worker,
+    slip: Slip,
+) -> Result<Write, CommandError> {
+    Ok(Write::begin(worker, replay.permit_slip(slip).map_err(CommandError::new)?))
+}
+
+/// The write has run. If it has had an effect, its reply goes into the worker's record, which must be appended next.
+/// `reply` is `None` if the command has not ended; an empty one was cut off.
+pub(crate) fn conclude(
+    node: &Node,
+    worker: &mut Worker,
+    numbering: Option<&mut Numbering>,
+    Write { permit, dirty }: Write,
+    reply: Option<&[u8]>,
+) {
+    // Without a log, a change that counts as no key's, such as a new function, leaves no trace.
+    let has_effect = worker.has_published
+        || !worker.record.is_empty()
+        || worker.stats.dirty.load(Relaxed) != dirty
+        || (!node.records(false) && reply.is_some_and(|reply| !is_refusal(reply)));
+    let Some(reply) = reply.filter(|_| has_effect) else { return node.replay.cancel(permit) };
+    let fits = |bytes| node.has_memory_for(bytes);
+    let limit = worker.settings.config.replay_max_bytes as usize;
+    permit.store(numbering, reply, limit, fits, &mut worker.record.replies);
+}
+
+/// Whether a message that this node logs, or gets from its master, passes through the ring if there is one.
+#[inline]
+pub(crate) fn is_numbered_message(node: &Node, channel: &[u8]) -> bool {
+    (node.in_sync().is_on() || node.replay.has_ring())
+        && (!node.cluster.is_on() || (node.replay.has_ring() && node.cluster.has_slots()))
+        && channel != HELLO_CHANNEL
+}
+
+/// Gives a subscriber the position before a new subscription, so that a resume brings it no older message of that channel.
+pub(crate) fn tell_position(node: &Node, worker: &mut Worker, session: &mut Session) {
+    if !session.info.router.is_listening() {
+        return;
+    }
+    let position = node.replay.ring_position();
+    // In this order, a position that is never committed never leaves.
+    node.wait_as_push(worker);
+    if node.in_sync().is_serving() && session.info.router.is_listening() {
+        crate::command::pubsub::take_pushes(node, session);
+        session.pushes.extend(wrap(position, &[]));
+    }
+}
+
+/// Whether running it twice may differ from running it once.
+pub(crate) fn may_write(command: &CommandEntry, args: &Args<'_>) -> bool {
+    let flags = command.spec.flags;
+    flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE)
+        && !flags.contains(Flags::READONLY)
+        && !(command.spec.name == "publish" && args.at(1) == HELLO_CHANNEL)
+}
+
+/// The reply since `mark`, or nothing if an output limit has cut it off.
+pub(crate) fn whole(reply: &Reply, mark: ReplyMark) -> &[u8] {
+    if reply.is_over_limit() { &[] } else { reply.since(mark) }
+}
+
+/// Any free stripe. Role changes and snapshots take all of them.
+pub(crate) fn any_stripe(node: &Node) -> Option<Held<'_>> {
+    (0..node.keyspace.stripes()).find_map(|stripe| node.keyspace.try_hold_one(stripe))
+}
+
+pub(crate) fn write_place(reply: &mut Reply, place: Place) {
+    reply.array(2);
+    reply.integer(place.ring as i64);
+    reply.integer(place.position as i64);
+}

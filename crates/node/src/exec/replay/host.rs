@@ -1,0 +1,115 @@
+//! The node as the host of [`::replay`].
+
+use super::any_stripe;
+use crate::messages::pubsub::{Audience, Event};
+use crate::{ClientInfo, Message, Node};
+use replay::{Client, Host, RouterMarks};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+impl<'a> From<replay::Message<'a>> for Event<'a> {
+    fn from(replay::Message { shard, channel, message }: replay::Message<'a>) -> Self {
+        Event { shard, channel, message }
+    }
+}
+
+impl Host for Node {
+    fn log(&self) -> &replication::Log {
+        &self.log
+    }
+
+    fn log_grew(&self) {
+        self.wake_streams(usize::MAX);
+    }
+
+    fn ring_bytes(&self) -> usize {
+        self.settings().config.replay_pubsub_backlog as usize
+    }
+
+    fn is_replica(&self) -> bool {
+        self.ha.is_replica()
+    }
+
+    fn is_sync(&self) -> bool {
+        self.in_sync().is_on()
+    }
+
+    fn is_shard(&self) -> bool {
+        self.shard_group.is_on()
+    }
+
+    fn has_slots(&self) -> bool {
+        self.cluster.has_slots()
+    }
+
+    fn now(&self) -> stdx::MonoMs {
+        Node::now(self).mono()
+    }
+
+    fn new_id(&self) -> u64 {
+        u64::from_str_radix(&self.host.random_hex(15), 16).unwrap_or_default().max(1)
+    }
+
+    fn is_serving(&self) -> bool {
+        !self.ha.is_replica() && self.ha.sync_allows_writes()
+    }
+
+    fn is_paused(&self) -> bool {
+        self.paused(self.now().unix(), true)
+    }
+
+    fn if_writable(&self, work: impl FnOnce()) {
+        if let Some(_held) = any_stripe(self)
+            && !self.turns_routers_away()
+            && self.ha.sync_allows_writes()
+            && !self.is_paused()
+            && !self.persistence.is_loading()
+        {
+            work();
+        }
+    }
+
+    fn has_user(&self, name: &[u8]) -> bool {
+        self.access.find(name).is_some() || self.access.is_member(name)
+    }
+
+    fn client(&self, id: u64) -> Option<Arc<dyn Client>> {
+        Some(self.clients.get(id)?)
+    }
+
+    fn deliver(&self, position: u64, message: replay::Message<'_>) {
+        let audience = Audience::Numbered(position);
+        let table = if self.shard_group.is_on() { &self.feeds } else { &self.pubsub };
+        table.publish_to(self, audience, &message.into(), 0, &mut Vec::new());
+    }
+
+    fn push(&self, client: &dyn Client, bytes: Vec<u8>) {
+        self.tell_worker(client.worker(), Message::Push { client: client.id(), bytes });
+    }
+
+    fn close(&self, client: &dyn Client) {
+        self.tell_worker(client.worker(), Message::Close { client: client.id(), flush: true });
+    }
+}
+
+impl Client for ClientInfo {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn worker(&self) -> usize {
+        ClientInfo::worker(self)
+    }
+
+    fn marks(&self) -> &RouterMarks {
+        &self.router
+    }
+
+    fn is_subscribed(&self) -> bool {
+        ClientInfo::is_subscribed(self) || self.databases.has_events()
+    }
+
+    fn is_killed(&self) -> bool {
+        self.killed.load(Relaxed)
+    }
+}

@@ -1,0 +1,344 @@
+//! One connection's state, owned by its worker.
+
+use crate::access::{Access, UserCell};
+use crate::clients::info::ClientInfo;
+use crate::exec::connection::State;
+use crate::exec::registry::CommandRef;
+use crate::messages::pubsub::Topic;
+use crate::messages::tracking::Track;
+use keyspace::WatchFlag;
+use replication::Position;
+use resp::{OwnedArgs, Protocol};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Bytes that a name in one of a connection's sets takes beside its own, about: in the set, and in
+/// the table of those who want to hear of it.
+pub(crate) const NAME_BYTES: usize = 64;
+
+/// Commands queued since MULTI.
+#[derive(Default)]
+pub struct Multi {
+    /// In order.
+    pub queue: Vec<(CommandRef, OwnedArgs)>,
+    /// Bytes of their arguments.
+    pub bytes: usize,
+    /// A command was refused: EXEC will refuse the transaction.
+    pub aborted: bool,
+    /// The database that the last queued SELECT names.
+    pub db: Option<usize>,
+}
+
+/// Bytes that a queued command takes beside its arguments, about.
+const QUEUED_BYTES: usize = 64;
+
+impl Multi {
+    /// Queues a command.
+    pub(crate) fn push(&mut self, command: CommandRef, args: &resp::Args<'_>) {
+        self.bytes += args.iter().map(<[u8]>::len).sum::<usize>() + QUEUED_BYTES;
+        if command.spec.name == "select" {
+            self.db = stdx::parse_u64(args.at(1)).map(|db| db as usize).or(self.db);
+        }
+        self.queue.push((command, args.to_owned_args()));
+    }
+}
+
+/// Keys watched, and the flag that a change of them sets.
+#[derive(Default)]
+pub struct Watch {
+    /// Set when one of the keys has changed.
+    pub flag: Arc<WatchFlag>,
+    /// The keys, by database.
+    pub keys: BTreeMap<usize, BTreeSet<Vec<u8>>>,
+    /// Bytes of the keys.
+    pub bytes: usize,
+    /// Keeps the slot of a router's database on this node.
+    pub(crate) claim: Option<crate::routed::watches::Claim>,
+}
+
+impl Watch {
+    /// The keys, each with its database.
+    pub fn all(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        self.keys.iter().flat_map(|(db, keys)| keys.iter().map(move |key| (*db, key.as_slice())))
+    }
+}
+
+/// Which replies are sent (CLIENT REPLY).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReplyMode {
+    /// All.
+    #[default]
+    On,
+    /// None.
+    Off,
+    /// Not the next command's.
+    SkipNext,
+    /// Not this command's.
+    Skip,
+}
+
+/// One connection's state.
+pub struct Session {
+    /// The shared part.
+    pub info: Arc<ClientInfo>,
+    /// Database.
+    pub db: usize,
+    /// RESP version.
+    pub protocol: Protocol,
+    /// Whose connection it is.
+    pub user: Arc<UserCell>,
+    /// True once it has logged in, or needs not to; see [`crate::Node::must_authenticate`].
+    pub authenticated: bool,
+    /// Present if it came beyond the limits for clients.
+    pub reservation: Option<Box<crate::clients::reserved::Reservation>>,
+    /// MULTI in progress.
+    pub multi: Option<Multi>,
+    /// WATCH in force.
+    pub watch: Option<Watch>,
+    /// Channels subscribed to.
+    pub channels: BTreeSet<Vec<u8>>,
+    /// Patterns subscribed to.
+    pub patterns: BTreeSet<Vec<u8>>,
+    /// Shard channels subscribed to.
+    pub shards: BTreeSet<Vec<u8>>,
+    /// Subscriptions of `ROUTER EVENTS`.
+    pub(crate) events: BTreeSet<(Topic, Vec<u8>)>,
+    /// The subscriptions of `ROUTER FEED`.
+    pub(crate) feed: crate::exec::replay::Feed,
+    /// The slot at which the running FLUSHDB goes on; 0 if none is unfinished.
+    pub(crate) flush_slot: u16,
+    /// Bytes of all names subscribed to.
+    pub topic_bytes: usize,
+    /// Bytes that the connection holds beside its buffers.
+    pub held_bytes: usize,
+    /// CLIENT REPLY.
+    pub reply_mode: ReplyMode,
+    /// Log position of the connection's last write, for WAIT.
+    pub last_write: Position,
+    /// In sync mode, what the reply to its blocking command will wait for.
+    pub(crate) copies: replication::commit::Copies,
+    /// Changed by [`Session::enter`].
+    pub(crate) state: State,
+    /// Bytes that precede the reply of the command that runs: messages of others that end with a subscription.
+    pub pushes: Vec<u8>,
+    /// Bytes that follow the reply of the command that runs: messages to itself, invalidations of keys that it
+    /// changed. Source: redis 7.2 `server.c:afterCommand`; 7.0 sent messages before the reply.
+    pub after: Vec<u8>,
+    /// CLIENT CACHING was said: it counts for the next command.
+    pub caching: bool,
+    /// ASKING was said: it counts for the next command, or transaction.
+    pub asking: bool,
+    /// It brings the keys of slots that are copied to this node: nothing is judged.
+    pub importing: bool,
+    /// A FAILOVER that no sentinel led has held it: its writes are held on, to be run by the new master.
+    pub is_forwarded: bool,
+    /// The size of the reply to its last `HELLO 2 PROVE`.
+    pub proof_bytes: u64,
+    /// Prefixes of keys that are tracked in BCAST mode.
+    pub prefixes: BTreeSet<Vec<u8>>,
+    /// CLIENT CAPA, HELLO … said by a replica: REPLCONF in progress.
+    pub is_replica: bool,
+    /// MONITOR.
+    pub is_monitor: bool,
+    /// What became of the keys that MIGRATE has sent: for its second run.
+    pub arrived: Option<Box<crate::exec::key_migration::Arrived>>,
+    /// Monitors have seen the current request, which was then put off.
+    pub(crate) was_monitored: bool,
+    /// What the first half of a long SORT has left.
+    pub(crate) half_sorted: Option<Box<crate::exec::HalfSorted>>,
+    /// Present while a router numbers its commands.
+    pub(crate) numbering: Option<Box<crate::exec::replay::Numbering>>,
+    /// Bytes of its output that wait in a router, as of the last `ROUTER UNREAD`. They count against its output limit.
+    pub unread_in_router: u64,
+    /// The running WATCH or CLIENT KILL came after `ROUTER MARK`.
+    pub(crate) wants_marks: bool,
+    /// It keeps its router on the roster.
+    pub(crate) counts_for_router: bool,
+    /// What `ROUTER OWN` has said of the next command.
+    pub(crate) own: crate::exec::replay::own::Own,
+    /// It is a replica that has asked for the table of routers' sessions.
+    pub(crate) lacks_table: bool,
+    /// As a replica, it can take JSON documents and Bloom filters.
+    pub(crate) takes_module_types: bool,
+    /// It has announced [`replication::PREFIX_FLUSH_CAPA`].
+    pub(crate) takes_prefix_flush: bool,
+    /// The password of a login that [`crate::Node::confirm_login`] has yet to check; empty before any login.
+    pub(crate) early_password: Option<Box<[u8]>>,
+    /// The stamp of the group's settings that it was sent as a replica.
+    pub(crate) greeted_with: Option<crate::command::group_settings::Stamp>,
+}
+
+impl Session {
+    /// Whether it waits for messages, itself or for a router's client.
+    pub fn listens(&self) -> bool {
+        self.subscriptions() > 0 || self.listens_for_router()
+    }
+
+    pub(crate) fn listens_for_router(&self) -> bool {
+        !self.events.is_empty() || !self.feed.is_empty()
+    }
+
+    /// Who sent CLIENT KILL may have its answer already: nothing more is run, but for the second half of a MIGRATE.
+    #[inline]
+    pub(crate) fn is_killed(&self) -> bool {
+        self.info.killed.load(Relaxed) && self.arrived.is_none()
+    }
+
+    /// True if the keys that the present command reads are remembered for CLIENT TRACKING.
+    #[inline]
+    pub(crate) fn tracks_reads(&self) -> bool {
+        let mode = self.info.track();
+        mode.contains(Track::ON)
+            && !mode.contains(Track::BCAST)
+            && (!mode.contains(Track::OPTIN) || self.caching)
+            && !(mode.contains(Track::OPTOUT) && self.caching)
+    }
+
+    /// CLIENT REPLY says that the present command gets no answer.
+    pub(crate) fn is_silenced(&self) -> bool {
+        matches!(self.reply_mode, ReplyMode::Off | ReplyMode::Skip)
+    }
+
+    /// A fresh connection of the user `default`.
+    pub fn new(info: Arc<ClientInfo>, access: &Access) -> Session {
+        crate::lock(&info.names).login = Some(access.default_user());
+        Session::of_user(info, access.default_user(), access.is_open())
+    }
+
+    /// A fresh session of the same connection and user.
+    pub fn stand_in(&self) -> Session {
+        let (info, user) = (Arc::clone(&self.info), Arc::clone(&self.user));
+        Session {
+            db: self.db,
+            early_password: self.early_password.clone(),
+            ..Session::of_user(info, user, self.authenticated)
+        }
+    }
+
+    fn of_user(info: Arc<ClientInfo>, user: Arc<UserCell>, authenticated: bool) -> Session {
+        Session {
+            info,
+            db: 0,
+            protocol: Protocol::Resp2,
+            user,
+            authenticated,
+            reservation: None,
+            multi: None,
+            watch: None,
+            channels: BTreeSet::new(),
+            patterns: BTreeSet::new(),
+            shards: BTreeSet::new(),
+            events: BTreeSet::new(),
+            feed: Default::default(),
+            flush_slot: 0,
+            topic_bytes: 0,
+            held_bytes: 0,
+            reply_mode: ReplyMode::On,
+            last_write: Position::START,
+            copies: Default::default(),
+            state: State::Ready,
+            pushes: Vec::new(),
+            after: Vec::new(),
+            caching: false,
+            asking: false,
+            importing: false,
+            is_forwarded: false,
+            proof_bytes: 0,
+            prefixes: BTreeSet::new(),
+            is_replica: false,
+            is_monitor: false,
+            arrived: None,
+            was_monitored: false,
+            half_sorted: None,
+            numbering: None,
+            unread_in_router: 0,
+            wants_marks: false,
+            counts_for_router: false,
+            own: Default::default(),
+            lacks_table: false,
+            takes_module_types: false,
+            takes_prefix_flush: false,
+            early_password: Some(Box::default()),
+            greeted_with: None,
+        }
+    }
+
+    /// Its number.
+    pub fn id(&self) -> u64 {
+        self.info.id
+    }
+
+    /// Everything subscribed to.
+    pub fn subscriptions(&self) -> usize {
+        self.channels.len() + self.patterns.len() + self.shards.len()
+    }
+
+    /// The names of one kind that are subscribed to.
+    pub fn topics(&self, topic: Topic) -> &BTreeSet<Vec<u8>> {
+        match topic {
+            Topic::Channel => &self.channels,
+            Topic::Pattern => &self.patterns,
+            Topic::Shard => &self.shards,
+        }
+    }
+
+    fn topics_mut(&mut self, topic: Topic) -> &mut BTreeSet<Vec<u8>> {
+        match topic {
+            Topic::Channel => &mut self.channels,
+            Topic::Pattern => &mut self.patterns,
+            Topic::Shard => &mut self.shards,
+        }
+    }
+
+    /// Adds a name; false if it was there.
+    pub fn add_topic(&mut self, topic: Topic, name: &[u8]) -> bool {
+        let new = self.topics_mut(topic).insert(name.to_vec());
+        self.topic_bytes += if new { name.len() + NAME_BYTES } else { 0 };
+        new
+    }
+
+    /// Takes a name out; false if it was not there.
+    pub fn remove_topic(&mut self, topic: Topic, name: &[u8]) -> bool {
+        let had = self.topics_mut(topic).remove(name);
+        self.topic_bytes -= if had { name.len() + NAME_BYTES } else { 0 };
+        had
+    }
+
+    /// Takes all names of one kind out.
+    pub fn take_topics(&mut self, topic: Topic) -> BTreeSet<Vec<u8>> {
+        let names = std::mem::take(self.topics_mut(topic));
+        self.topic_bytes -= names.iter().map(|name| name.len() + NAME_BYTES).sum::<usize>();
+        names
+    }
+
+    /// Changes the database.
+    pub fn select(&mut self, db: usize) {
+        self.db = db;
+        self.info.db.store(db as u32, Relaxed);
+    }
+
+    /// Changes the RESP version.
+    pub fn set_protocol(&mut self, protocol: Protocol) {
+        self.protocol = protocol;
+        self.info.resp.store(if protocol == Protocol::Resp3 { 3 } else { 2 }, Relaxed);
+    }
+
+    /// Shows the state of MULTI and WATCH and the subscriptions to CLIENT LIST.
+    pub fn publish_state(&mut self) {
+        let multi_bytes = self.multi.as_ref().map_or(0, |multi| multi.bytes);
+        let watch_bytes = self.watch.as_ref().map_or(0, |watch| watch.bytes);
+        let prefix_bytes: usize = self.prefixes.iter().map(|name| name.len() + NAME_BYTES).sum();
+        let names_bytes = watch_bytes + self.topic_bytes + prefix_bytes;
+        self.held_bytes = multi_bytes + names_bytes;
+        self.info.multi_mem.store(multi_bytes as u64, Relaxed);
+        self.info.names_mem.store(names_bytes as u64, Relaxed);
+        let multi = self.multi.as_ref().map_or(-1, |multi| multi.queue.len() as i64);
+        self.info.multi.store(multi, Relaxed);
+        let watched = |watch: &Watch| watch.keys.values().map(BTreeSet::len).sum::<usize>();
+        self.info.watching.store(self.watch.as_ref().map_or(0, watched) as u32, Relaxed);
+        self.info.subs.store(self.channels.len() as u32, Relaxed);
+        self.info.psubs.store(self.patterns.len() as u32, Relaxed);
+        self.info.ssubs.store(self.shards.len() as u32, Relaxed);
+    }
+}

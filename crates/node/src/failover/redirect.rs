@@ -1,0 +1,107 @@
+//! CLIENT CAPA redirect, Valkey's: a replica tells clients that said so where the master is, instead of
+//! reading old data or refusing writes.
+//!
+//! Who said READONLY as well reads here. What touches no data (PING, SUBSCRIBE, plain EVAL) runs here, too.
+//! A client is told the address that it can reach: see `access/announced.rs`.
+//!
+//! A router finds the master itself. It gets [`NOT_MASTER`] wherever another client's command would be forwarded, answered from
+//! stale data or cut off, and it keeps its connection. So it always knows what was not executed.
+
+use crate::Node;
+use crate::clients::info::ClientInfo;
+use crate::exec::block::{Blocked, WaitFor};
+use commands::{CommandError, Flags};
+use role::Writes;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Routers compare the whole text, to tell it from a script's own error.
+pub(crate) const NOT_MASTER: &str =
+    "NOTMASTER This node is not serving as a master. The command was not executed.";
+
+impl Node {
+    /// `HELLO 2 ROUTER`, which needs neither a login nor a permission.
+    pub(crate) fn greet_router(&self, client: &ClientInfo) -> Result<(), CommandError> {
+        client.is_router.store(true, Relaxed);
+        if self.turns_routers_away() { Err(CommandError::new(NOT_MASTER)) } else { Ok(()) }
+    }
+
+    /// `HELLO 2 EXPECT id,id`: whether this node has one of these run IDs, node IDs or cluster node IDs. A router asks before it sends
+    /// a client's password, so it needs no login and reveals no ID.
+    pub fn confirm_identity(&self, ids: &[u8]) -> Result<(), CommandError> {
+        let node_id = self.role().ask(|role| role.identity().node.clone());
+        let cluster_id =
+            self.cluster.is_on().then(|| self.drive_cluster(|machine, _| machine.myid()));
+        let own = [&*self.run_id, &*node_id, cluster_id.as_ref().map_or("", |id| id.as_str())];
+        let is_own = |id: &[u8]| !id.is_empty() && own.iter().any(|own| own.as_bytes() == id);
+        match ids.split(|&byte| byte == b',').any(is_own) {
+            true => Ok(()),
+            false => Err(CommandError::new("WRONGNODE This node has none of the expected IDs.")),
+        }
+    }
+
+    pub(crate) fn turns_routers_away(&self) -> bool {
+        self.is_replica() || matches!(self.role().writes(), Writes::Refuse(_))
+    }
+
+    /// The error for a router's command that belongs on the master.
+    #[inline]
+    pub(crate) fn refuse_router(&self, client: &ClientInfo, flags: Flags) -> Option<CommandError> {
+        let needs_master = Flags::WRITE | Flags::READONLY | Flags::MAY_REPLICATE | Flags::BLOCKING;
+        (client.is_router.load(Relaxed)
+            && flags.intersects(needs_master)
+            && self.turns_routers_away())
+        .then(|| CommandError::new(NOT_MASTER))
+    }
+
+    /// Whether any router is connected for a client.
+    pub fn has_routers(&self) -> bool {
+        let serves = |it: &ClientInfo| it.is_router.load(Relaxed) && !it.databases.has_layout();
+        self.clients.all().iter().any(|client| serves(client))
+    }
+
+    /// Whether the blocked client is a router.
+    pub(crate) fn is_router(&self, blocked: &Blocked) -> bool {
+        self.clients.get(blocked.client).is_some_and(|client| client.is_router.load(Relaxed))
+    }
+
+    /// The error that sends a client to the master with a command of these flags, if it is to go there.
+    /// (A cluster has redirections of its own.)
+    /// Source: valkey 8.0 `server.c:processCommand`.
+    #[inline]
+    pub(crate) fn send_to_master(&self, client: &ClientInfo, flags: Flags) -> Option<String> {
+        if !client.capa_redirect.load(Relaxed) || !self.is_replica() || self.cluster.is_on() {
+            return None;
+        }
+        let reads = flags.contains(Flags::READONLY) && !client.readonly.load(Relaxed);
+        if !reads && !flags.contains(Flags::WRITE) {
+            return None;
+        }
+        Some(format!("REDIRECT {}", self.master_address(client)?))
+    }
+
+    /// `host:port` of this replica's master, as the client reaches it. An IPv6 address has no
+    /// brackets: clients look for the last colon.
+    #[cold]
+    pub(crate) fn master_address(&self, client: &ClientInfo) -> Option<String> {
+        let view = self.view_of(client);
+        let (host, port) = self.repl().link().master_in_view(view.as_deref())?;
+        Some(format!("{host}:{port}"))
+    }
+
+    /// As [`Node::redirect`], for a connection that waits for elements of a key.
+    pub(crate) fn redirect_waiting(&self, blocked: &Blocked) -> Option<String> {
+        if self.is_router(blocked) {
+            return Some(NOT_MASTER.into());
+        }
+        let WaitFor::Keys { command, .. } = &blocked.what else { return None };
+        self.send_to_master(self.clients.get(blocked.client)?.as_ref(), command.spec.flags)
+    }
+}
+
+impl ClientInfo {
+    /// The letters of `capa=` in CLIENT LIST, which only clients that said something have: for all others
+    /// the line is Redis's.
+    pub(crate) fn capa_field(&self) -> &'static str {
+        if self.capa_redirect.load(Relaxed) { " capa=r" } else { "" }
+    }
+}

@@ -1,0 +1,3 @@
+//! What this node keeps for the clients of routers.
+
+pub(crate) mod watches;
