@@ -22,18 +22,13 @@ fn on(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, run: NodeFn) -> Result<After, C
     if cx.node.cluster.is_on() { run(cx, args) } else { Err(DISABLED) }
 }
 
-/// True for a command from the master or the AOF.
-fn is_replicated(cx: &NodeCtx<'_, '_>) -> bool {
-    cx.session.info.master.load(Relaxed)
-}
-
 /// As [`on`] for a write, which a standalone server must also apply if it is replicated.
 fn on_or_replicated(
     cx: &mut NodeCtx<'_, '_>,
     args: &Args<'_>,
     run: NodeFn,
 ) -> Result<After, CommandError> {
-    if is_replicated(cx) { run(cx, args) } else { on(cx, args, run) }
+    if cx.session.caller.is_replay() { run(cx, args) } else { on(cx, args, run) }
 }
 
 /// As [`on`] for a command with which Redis and Valkey also report the progress of a slot migration to replicas. Such
@@ -43,7 +38,7 @@ fn on_unless_replicated(
     args: &Args<'_>,
     run: NodeFn,
 ) -> Result<After, CommandError> {
-    if !is_replicated(cx) {
+    if !cx.session.caller.is_replay() {
         return on(cx, args, run);
     }
     cx.reply.ok();

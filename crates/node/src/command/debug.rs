@@ -288,7 +288,7 @@ fn change_repl_id(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
 
 /// Puts a command into the replicas' stream without running it here.
 fn replicate(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    if cx.node.records(false) {
+    if cx.node.records() {
         cx.worker.record.push_args(None, replication::Targets::ALL, &args.tail(2));
     }
     ok(cx)

@@ -295,7 +295,7 @@ fn remove_taken(cx: &mut NodeCtx<'_, '_>, keys: &[Sent], answers: &[Answer]) {
     }
     let removal = removal.as_args();
     let targets = cx.worker.targets;
-    if removal.len() > 1 && cx.node.records(false) && targets != Targets::NONE {
+    if removal.len() > 1 && cx.node.records() && targets != Targets::NONE {
         cx.worker.record.push_args(Some(cx.keys.db), targets, &removal);
     }
 }

@@ -273,8 +273,8 @@ pub const SPUBLISH: Command<NodeFn> = Command::new(
 fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let own = cx.session.id();
     let (channel, message) = (args.at(1), args.at(2));
-    let (node, from_master) = (cx.node, cx.session.info.master.load(Relaxed));
-    if from_master && node.shard_group.is_on() {
+    let (node, caller) = (cx.node, cx.session.caller);
+    if caller.is_replay() && node.shard_group.is_on() {
         // This is the ring's copy. The node's own subscribers get the message from the bus.
         cx.reply.count(0);
         return Ok(After::Done);
@@ -294,8 +294,8 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
         node.before_push(cx.worker);
     }
     cx.worker.has_published = true;
-    let is_logged = from_master
-        || (node.records(false) && !node.is_replica() && cx.worker.targets != Targets::NONE);
+    let is_logged = caller.is_replay()
+        || (node.records() && !node.is_replica() && cx.worker.targets != Targets::NONE);
     let audience = match is_logged && replay::is_numbered_message(node, channel) {
         true => Audience::Unnumbered,
         false => Audience::All,

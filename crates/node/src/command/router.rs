@@ -257,7 +257,7 @@ impl<'a> Call<'a> {
             Err(obstacle) => return Ok(Next::Park(obstacle)),
         };
         self.if_serving(Needs::Reads, |call| {
-            let keys = Keys::new(held, 0, node.key_options(call.worker, call.session, false));
+            let keys = Keys::new(held, 0, node.key_options(call.worker, call.session));
             watched.restore(node, call.worker, call.session, keys, call.reply)
         })
     }

@@ -6,6 +6,7 @@ use crate::base::stats::bump;
 use crate::exec::block::WaitFor;
 use crate::exec::connection::{BlockedOn, State, Waiting};
 use crate::exec::registry::CommandRef;
+use crate::exec::session::Caller;
 use crate::{LogKind, Node, Now, Session, Worker, lock};
 use commands::numbered::name_positions;
 use commands::{CommandError, Flags, KeyFlags, keys_of};
@@ -49,7 +50,7 @@ impl Node {
         worker.now = now;
         // CONFIG SET is judged by what it has set.
         worker.follow_settings(self);
-        if worker.applies_file {
+        if session.caller == Caller::File {
             // Source: redis 7.2 `server.c:call`, `update_command_stats`.
             return;
         }
@@ -148,9 +149,7 @@ impl Node {
         usec: u64,
     ) {
         // A master's stream and the machines' own messages are no client's requests.
-        let is_internal = session.info.master.load(Relaxed)
-            || session.importing
-            || self.access.is_member(session.user.name());
+        let is_internal = !session.caller.is_client() || self.access.is_member(session.user.name());
         let is_skipped = command.spec.flags.contains(Flags::SKIP_SLOWLOG);
         if kind != LogKind::Slow && (is_internal || is_skipped) {
             return;

@@ -307,11 +307,11 @@ impl Node {
             && self.pause_holds(worker, self.judged_flags(worker, session, command, args))
     }
 
-    /// The same for a command with these flags. A file that is being loaded is no stream.
+    /// The same for a command with these flags.
     #[inline]
     pub(super) fn pause_holds(&self, worker: &Worker, flags: Flags) -> bool {
         let may_replicate = flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE);
-        self.ha.stream_paused(worker.now.unix(), may_replicate) && !worker.applies_file
+        self.ha.stream_paused(worker.now.unix(), may_replicate)
     }
 
     /// The flags by which a request is judged: a transaction by what was queued, scripts by what they say.

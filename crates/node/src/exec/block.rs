@@ -11,6 +11,7 @@ use self::claim::Claim;
 use crate::access::UserCell;
 use crate::exec::connection::BlockedOn;
 use crate::exec::registry::CommandRef;
+use crate::exec::session::Caller;
 use crate::exec::worker::Worker;
 use crate::{Message, Node, lock};
 use commands::{Block, Group};
@@ -567,8 +568,8 @@ impl Node {
 
     /// Serves those who wait for the keys in `worker.ready`, oldest first, as long as there is
     /// something for them. Runs under the locks of the push; what they take is appended behind it.
-    pub(crate) fn serve_blocked(&self, worker: &mut Worker, keys: &mut Keys<'_>) {
-        if worker.applies_file {
+    pub(crate) fn serve_blocked(&self, worker: &mut Worker, caller: Caller, keys: &mut Keys<'_>) {
+        if caller == Caller::File {
             // What a file tells has been served before.
             return worker.ready.clear();
         }
@@ -631,7 +632,7 @@ fn next_wakeup(block: &Block, now: UnixMs) -> Option<UnixMs> {
 }
 
 fn user_of(client: &crate::Session) -> Option<Arc<UserCell>> {
-    (!client.info.master.load(Ordering::Relaxed)).then(|| Arc::clone(&client.user))
+    (!client.caller.is_replay()).then(|| Arc::clone(&client.user))
 }
 
 /// A key that has become something else serves nobody, nor does one whose time has come.

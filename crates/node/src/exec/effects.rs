@@ -2,6 +2,7 @@
 
 use crate::base::stats::bump;
 use crate::exec::registry::CommandRef;
+use crate::exec::session::Caller;
 use crate::messages::tracking::Own;
 use crate::{Node, Session, Worker};
 use commands::{Effect, Flags, keys_of};
@@ -41,7 +42,7 @@ impl Node {
         keys: &mut Keys<'_>,
         (command, args): (CommandRef, &Args<'_>),
         effect: &Effect,
-        from_master: bool,
+        caller: Caller,
         alone: bool,
     ) {
         let dirty = keys.changes.dirty;
@@ -55,8 +56,9 @@ impl Node {
         keys.changes.events.retain(|event| is_own(&event.key));
         keys.changes.modified.retain(|key| is_own(key));
         bump(&worker.stats.dirty, dirty + keys.changes.implied.len() as u64);
-        let logs_events = !keys.changes.events.is_empty() && !from_master && self.logs_events();
-        if self.records(from_master) {
+        let logs_events =
+            !keys.changes.events.is_empty() && !caller.is_replay() && self.logs_events();
+        if self.records_for(caller) {
             let alone = alone && !logs_events;
             // Keys whose time has come go everywhere, whatever a script says of its own effects.
             let effect = if worker.targets == Targets::NONE { &Effect::None } else { effect };
@@ -158,9 +160,8 @@ impl Node {
         worker: &mut Worker,
         session: &mut Session,
         command: Option<&Args<'_>>,
-        from_master: bool,
     ) {
-        if from_master {
+        if session.caller.is_replay() {
             if session.multi.is_none() {
                 self.append_verbatim(worker, session.db);
             }

@@ -2,6 +2,7 @@
 
 use super::Cost;
 use crate::exec::registry::CommandEntry;
+use crate::exec::session::Caller;
 use crate::{Mode, Node, Worker};
 use commands::{Flags, Group, keys_of};
 use keyspace::{Held, KeyOptions, Keys, Obstacle, Place, StripeMask};
@@ -21,20 +22,20 @@ pub(super) enum Unavailable {
 }
 
 impl Node {
-    /// Takes stripes as the worker's mode allows. The master's commands wait even for a busy script.
+    /// Takes stripes as the worker's mode allows. Any caller but a client waits even for a busy script.
     #[inline(always)]
     pub(super) fn lock_stripes(
         &self,
         worker: &Worker,
         mask: StripeMask,
-        from_master: bool,
+        caller: Caller,
     ) -> Result<Held<'_>, Unavailable> {
         if worker.mode == Mode::Blocking {
             let give_up = || {
-                if from_master {
+                if !caller.is_client() {
                     self.repl().activity.note_blocked();
                 }
-                !from_master && self.scripts.is_busy()
+                caller.is_client() && self.scripts.is_busy()
             };
             return self.keyspace.hold_unless(mask, &give_up).ok_or(Unavailable::Busy);
         }
@@ -136,7 +137,7 @@ impl Node {
         command: &CommandEntry,
         args: &Args<'k>,
         options: KeyOptions,
-        from_master: bool,
+        caller: Caller,
     ) -> Result<Held<'k>, Unavailable> {
         let mut places = SmallVec::<[Place; PREFETCHED_MAX]>::new();
         let mut mask = self.find_stripes(command, args, |place| {
@@ -148,11 +149,11 @@ impl Node {
         if command.spec.flags.contains(Flags::WALKS) && command.cost != Cost::Report {
             // A walk sleeps on a taken stripe, so it starts only after each one has been free.
             for stripe in self.keyspace.taken() {
-                self.lock_stripes(worker, StripeMask::of(stripe), from_master)?;
+                self.lock_stripes(worker, StripeMask::of(stripe), caller)?;
             }
         }
         loop {
-            let held = self.lock_stripes(worker, mask, from_master)?;
+            let held = self.lock_stripes(worker, mask, caller)?;
             if places.len() > 1 {
                 held.prefetch(db, &places);
             }

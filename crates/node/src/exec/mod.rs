@@ -40,13 +40,13 @@ pub(crate) use self::long_sort::HalfSorted;
 pub(crate) use self::route::NOT_LOCAL;
 pub(crate) use self::sync_mode::NOT_APPOINTED;
 use crate::exec::connection::{HoldReason, State};
+use crate::exec::session::{Caller, ReplyMode};
 use crate::memory::requests;
 
 use crate::exec::prepare::Prepared;
 use crate::exec::registry::{CommandRef, Run};
 
 use crate::base::stats::bump;
-use crate::exec::session::ReplyMode;
 use crate::messages::tracking::Own;
 use crate::slots::slot_stats;
 use crate::{After, Mode, Node, NodeCtx, Session, Worker};
@@ -233,12 +233,12 @@ impl Node {
             bump(&worker.stats.commands[command.index].rejected, 1);
             return self.refuse(session, Some(command), &error, reply);
         }
-        let master = session.info.master.load(Relaxed);
-        if master {
+        let caller = session.caller;
+        if caller == Caller::Master {
             if self.holds_stream(worker, session, command, args) {
                 return Next::Hold(HoldReason::Pause);
             }
-        } else if !session.importing {
+        } else if caller.is_client() {
             self.note_era(worker);
             self.look_for_room(worker);
             if session.early_password.is_some() {
@@ -267,7 +267,7 @@ impl Node {
         {
             multi.push(command, args);
             let limit = worker.settings.config.client_query_buffer_limit;
-            if multi.bytes as u64 > limit && !master && !session.importing {
+            if multi.bytes as u64 > limit && caller.is_client() {
                 self.note_over_query_limit(&session.info);
                 return Next::Close;
             }
@@ -336,14 +336,9 @@ impl Node {
     }
 
     /// How a command of this connection looks at keys.
-    pub(crate) fn key_options(
-        &self,
-        worker: &Worker,
-        session: &Session,
-        from_master: bool,
-    ) -> KeyOptions {
+    pub(crate) fn key_options(&self, worker: &Worker, session: &Session) -> KeyOptions {
         let now = worker.now.unix();
-        let expire = if from_master || session.importing || self.persistence.is_loading() {
+        let expire = if !session.caller.is_client() || self.persistence.is_loading() {
             ExpireRule::Ignore
         } else if self.is_replica() || (self.paused(now, true) && !self.expires_while_paused()) {
             ExpireRule::Hide
@@ -353,7 +348,7 @@ impl Node {
         KeyOptions {
             now,
             expire,
-            notify: if session.importing { 0 } else { worker.settings.notify },
+            notify: if session.caller == Caller::Import { 0 } else { worker.settings.notify },
             touch: !session.info.no_touch.load(Relaxed),
             policy: worker.settings.policy,
         }
@@ -382,13 +377,13 @@ impl Node {
         reply: &mut Reply,
     ) -> Next {
         let start_us = worker.now.mono_us;
-        let from_master = session.info.master.load(Relaxed);
-        if !from_master && !session.importing {
+        let caller = session.caller;
+        if caller.is_client() {
             self.await_members(worker, session, command, args);
         }
         if command.spec.name == "exec" {
             let mark = reply.mark();
-            let next = self.execute_transaction(worker, session, command, args, reply, from_master);
+            let next = self.execute_transaction(worker, session, command, args, reply);
             if !matches!(next, Next::Hold(_) | Next::Long | Next::Park(_)) {
                 let failed = reply.since(mark).first() == Some(&b'-');
                 self.tell_monitors(worker, session, command, args);
@@ -403,17 +398,20 @@ impl Node {
             }
             return next;
         }
-        let options = self.key_options(worker, session, from_master);
+        let options = self.key_options(worker, session);
         let locked =
             if let Some(held) = place.and_then(|place| self.hold_single(command, place.stripe)) {
                 Ok(held)
             } else if command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
-                self.hold_for_script(worker, session, command, args, options, from_master)
+                self.hold_for_script(worker, session, command, args, options)
             } else if let Some(slot) = databases::walked_slot(&session.info, command) {
-                self.lock_stripes(worker, StripeMask::of(self.keyspace.stripe_of_slot(slot)), false)
+                self.lock_stripes(
+                    worker,
+                    StripeMask::of(self.keyspace.stripe_of_slot(slot)),
+                    Caller::Client,
+                )
             } else {
-                let waits = from_master || session.importing;
-                self.hold_for(worker, session.db, command, args, options, waits)
+                self.hold_for(worker, session.db, command, args, options, caller)
             };
         let stripes = match locked {
             Ok(stripes) => stripes,
@@ -433,21 +431,21 @@ impl Node {
         if worker.mode == Mode::EventLoop && cost::estimate(command, args, keys) >= cost::LONG {
             return Next::Long;
         }
-        if session.importing && self.is_replica() {
+        if caller == Caller::Import && self.is_replica() {
             return Next::Close;
         }
-        let judged = !from_master && !session.importing;
-        if judged && session.is_killed() {
+
+        if caller.is_client() && session.is_killed() {
             worker.script = None;
             return Next::Close;
         }
         self.take_time(worker, keys);
-        if !session.importing && self.times_changed(worker, from_master, command.spec.flags) {
+        if self.times_changed(worker, caller, command.spec.flags) {
             drop(held);
             worker.script = None;
             return self.start_again(worker, session, command, place, args, reply);
         }
-        if judged
+        if caller.is_client()
             && let Some(error) = self.redirect_holding(worker, session, None, command, args, keys)
         {
             drop(held);
@@ -455,7 +453,7 @@ impl Node {
             bump(&worker.stats.commands[command.index].rejected, 1);
             return self.refuse(session, Some(command), &error, reply);
         }
-        if judged && self.waits_for_migration(session, command, args) {
+        if caller.is_client() && self.waits_for_migration(session, command, args) {
             worker.script = None;
             return Next::Hold(HoldReason::KeyMigration);
         }
@@ -471,7 +469,7 @@ impl Node {
         };
         let mark = reply.mark();
         let gate_before = worker.needs.write;
-        let outcome = self.run_one(worker, session, command, args, keys, reply, from_master, false);
+        let outcome = self.run_one(worker, session, command, args, keys, reply, false);
         let mut failed = false;
         let next = match outcome {
             Ok(Outcome::Done) => Next::Continue,
@@ -511,16 +509,16 @@ impl Node {
             let reply = has_ended.then(|| requests::storable(reply, mark));
             replay::conclude(self, worker, session.numbering.as_deref_mut(), permit, reply);
         }
-        self.append_effects(worker, session, Some(args), from_master);
+        self.append_effects(worker, session, Some(args));
         if !worker.ready.is_empty() {
-            self.serve_blocked(worker, keys);
+            self.serve_blocked(worker, caller, keys);
         }
         if worker.gates_reads {
             self.note_gate(worker, keys, gate_before, command.spec.flags);
         }
         worker.end_request(gate_before);
         drop(held);
-        if command.spec.name == "flushall" && !failed && judged {
+        if command.spec.name == "flushall" && !failed && caller.is_client() {
             self.save_emptied(worker);
         }
         if is_shown_behind(command) {
@@ -558,13 +556,12 @@ impl Node {
         args: &Args<'_>,
         keys: &mut Keys<'_>,
         reply: &mut Reply,
-        from_master: bool,
         in_exec: bool,
     ) -> Result<Outcome, CommandError> {
         worker.ran_write |= command.spec.flags.contains(Flags::WRITE);
         let (start, is_container) = (reply.mark(), worker.settings.memory.is_container);
-        let is_replicated = from_master || session.importing;
-        if !is_replicated {
+        let caller = session.caller;
+        if caller.is_client() {
             if in_exec {
                 reply.quota().for_log = worker.record.bytes_to_append();
             } else {
@@ -580,31 +577,31 @@ impl Node {
                     !session.info.no_touch.load(Relaxed) || command.spec.name == "touch";
                 let env = &mut worker.env;
                 env.now = worker.now.unix();
-                env.from_master = is_replicated;
-                env.is_import = session.importing && !from_master;
+                env.from_master = !caller.is_client();
+                env.is_import = caller == Caller::Import;
                 let is_replica = self.is_replica();
                 env.foreign_cursor = match session.info.is_router.load(Relaxed) {
                     // The router scales a cluster node's SCAN cursor, and restarts the walk itself.
                     true if worker.routes.is_some() && command.spec.name == "scan" => {
                         ForeignCursor::Trust
                     }
-                    false if is_replica && !is_replicated => ForeignCursor::Refuse,
+                    false if is_replica && caller.is_client() => ForeignCursor::Refuse,
                     _ => ForeignCursor::Restart,
                 };
                 env.tenure = if is_replica { 0 } else { self.in_sync().tenure() };
                 env.shares_idle_times = self.shares_idle_times();
-                env.may_block = !in_exec && !from_master;
-                env.recorded = self.records(from_master);
-                env.reads_every_key = from_master
+                env.may_block = !in_exec && !caller.is_replay();
+                env.recorded = self.records_for(caller);
+                env.reads_every_key = caller.is_replay()
                     || session.user.is_free()
                     || !matches!(command.spec.name, "sort" | "sort_ro")
                     || self.may_read_every_key(session, command, args);
                 // Nobody reads this reply, so a pop must not need memory for it.
-                let omits_strings = is_container && is_replicated && !env.in_script;
+                let omits_strings = is_container && !caller.is_client() && !env.in_script;
                 if omits_strings {
                     reply.set_limit(Some(reply.len()));
                 }
-                let is_routed = worker.routes.is_some() && !is_replicated;
+                let is_routed = worker.routes.is_some() && caller.is_client();
                 env.shown_pinned = if is_routed && command.spec.flags.contains(Flags::WALKS) {
                     databases::shown_pinned(self, &worker.settings.config, session, command, args)
                 } else {
@@ -662,7 +659,7 @@ impl Node {
                 match after {
                     Ok(After::Done) => (Ok(Effect::None), Outcome::Done),
                     Ok(After::Propagate) => {
-                        if self.records(from_master) && worker.targets != Targets::NONE {
+                        if self.records_for(caller) && worker.targets != Targets::NONE {
                             // Messages are for replicas alone.
                             match command.spec.group {
                                 commands::Group::Pubsub => {
@@ -684,12 +681,14 @@ impl Node {
         if reply.end_command(start).is_err() {
             result = Err(requests::cut_error(command.spec));
         }
-        if from_master && let Err(error) = &result {
+        if caller.is_replay()
+            && let Err(error) = &result
+        {
             worker.replay_errors.push((command.spec.name, error.text().to_owned()));
         }
         let effect = result.as_ref().map_or(&Effect::None, |effect| effect);
         let own = Own { id: session.info.id, after: &mut session.after };
-        self.settle(worker, own, keys, (command, args), effect, from_master, !in_exec);
+        self.settle(worker, own, keys, (command, args), effect, caller, !in_exec);
         // Of a script the keys count that its commands read, not those that it declares.
         let reads = command.spec.flags & (Flags::READONLY | Flags::NO_MANDATORY_KEYS);
         if session.tracks_reads() && reads == Flags::READONLY {
@@ -711,11 +710,12 @@ impl Node {
     /// Whether the role has changed, or a pause has begun, between a command's admission and its
     /// locks; under them both stay.
     #[inline]
-    fn times_changed(&self, worker: &Worker, from_master: bool, flags: Flags) -> bool {
-        if from_master {
-            self.log.tenure() != worker.tenure || self.pause_holds(worker, flags)
-        } else {
-            self.role().era() != worker.era
+    fn times_changed(&self, worker: &Worker, caller: Caller, flags: Flags) -> bool {
+        match caller {
+            Caller::Client => self.role().era() != worker.era,
+            Caller::Master => self.log.tenure() != worker.tenure || self.pause_holds(worker, flags),
+            Caller::File => self.log.tenure() != worker.tenure,
+            Caller::Import => false,
         }
     }
 
@@ -727,7 +727,7 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) -> Result<(), Again> {
-        if session.info.master.load(Relaxed) {
+        if session.caller.is_replay() {
             let is_dropped = self.log.tenure() != worker.tenure;
             return Err(if is_dropped { Again::Dropped } else { Again::Held(HoldReason::Pause) });
         }

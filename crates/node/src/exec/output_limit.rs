@@ -17,7 +17,7 @@ impl Node {
         run: impl FnOnce(&mut Session, &mut Reply) -> Next,
     ) -> Next {
         let mark = reply.mark();
-        let counts = session.info.kind() == ClientKind::Normal && !session.importing;
+        let counts = session.info.kind() == ClientKind::Normal && session.caller.is_client();
         reply.set_limit(counts.then(|| reply.len().saturating_add(bytes as usize)));
         let mut next = run(session, reply);
         if reply.is_over_limit() && !session.is_silenced() {

@@ -7,6 +7,7 @@ mod changed;
 
 pub(crate) use changed::names_its_keys;
 
+use crate::exec::session::Caller;
 use crate::slots::ownership::Markers;
 use crate::storage::backup;
 use crate::{Node, Worker};
@@ -150,12 +151,16 @@ impl Record {
 }
 
 impl Node {
-    /// True if effects of this origin have to be written down.
+    /// Whether this node's own effects have to be logged. Those of a writable replica go only to its AOF.
     #[inline]
-    pub(crate) fn records(&self, from_master: bool) -> bool {
-        // Effects of the master's commands are in its stream, which is kept verbatim; a writable
-        // replica's own writes go to nobody but its file.
-        self.log.wants_records() && !from_master && (!self.is_replica() || self.log.wants_file())
+    pub(crate) fn records(&self) -> bool {
+        self.log.wants_records() && (!self.is_replica() || self.log.wants_file())
+    }
+
+    /// The same for a caller's effects. A master's stream is logged as it has come.
+    #[inline]
+    pub(crate) fn records_for(&self, caller: Caller) -> bool {
+        !caller.is_replay() && self.records()
     }
 
     /// Adds what one command did to the worker's record. `alone`: the record is appended before another command runs, by
@@ -254,7 +259,7 @@ impl Node {
     /// A key of the file that is loaded at start had expired: replicas that go on from where the
     /// file ends are told. Source: redis 7.0 `rdb.c:rdbLoadRioWithLoadingCtx`.
     pub fn log_expired_at_load(&self, db: usize, key: &[u8]) {
-        if self.records(false) {
+        if self.records() {
             let mut record = Record::default();
             record.push_removal(db, key, self.settings.load().env.lazy_expire);
             self.log.append(&AppendRecord::new(&[Part::new(db as u32, &record.bytes, 1)]));
@@ -322,7 +327,7 @@ impl Node {
     }
 
     fn record_removal(&self, key: &[u8], events: &[KeyEvent], push: impl FnOnce(&mut Record)) {
-        if self.records(false) {
+        if self.records() {
             let mut record = Record::default();
             push(&mut record);
             self.log_events(self.settings.load().notify, events, |_| false, &mut record);

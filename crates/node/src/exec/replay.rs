@@ -96,7 +96,7 @@ pub(crate) fn conclude(
     let has_effect = worker.has_published
         || !worker.record.is_empty()
         || worker.stats.dirty.load(Relaxed) != dirty
-        || (!node.records(false) && reply.is_some_and(|reply| !is_refusal(reply)));
+        || (!node.records() && reply.is_some_and(|reply| !is_refusal(reply)));
     let Some(reply) = reply.filter(|_| has_effect) else { return node.replay.cancel(permit) };
     let fits = |bytes| node.has_memory_for(bytes);
     let limit = worker.settings.config.replay_max_bytes as usize;

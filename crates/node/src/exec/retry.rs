@@ -1,6 +1,7 @@
 //! Reruns blocked commands that time alone can satisfy (XREADGROUP with CLAIM).
 
 use super::Writer;
+use crate::exec::session::Caller;
 use crate::messages::tracking::Own;
 use crate::{Node, Worker};
 use commands::{Block, Flags};
@@ -39,7 +40,7 @@ impl Node {
         worker.begin_turn();
         self.take_time(worker, &mut keys);
         worker.ready.extend(block.keys.iter().map(|key| (db, key.clone())));
-        self.serve_blocked(worker, &mut keys);
+        self.serve_blocked(worker, Caller::Client, &mut keys);
         if worker.gates_reads {
             self.note_gate(worker, &mut keys, 0, Flags::WRITE);
         }

@@ -3,6 +3,7 @@
 use super::{Again, Next, Unavailable};
 use crate::exec::registry::{CommandEntry, CommandRef};
 use crate::exec::script::{EvalBy, Found, ScriptStart};
+use crate::exec::session::Caller;
 use crate::memory::requests;
 use crate::{Node, Session, Worker, lock};
 use commands::{CommandError, keys_of};
@@ -24,7 +25,6 @@ impl Node {
         command: &CommandEntry,
         args: &Args<'k>,
         options: KeyOptions,
-        from_master: bool,
     ) -> Result<Held<'k>, Unavailable> {
         let (start, db) = (std::mem::take(&mut worker.script_start), session.db);
         let by = match command.spec.name {
@@ -33,13 +33,13 @@ impl Node {
             _ => None,
         };
         worker.script = by.map(|by| Found::look_up(self, &mut worker.recent_script, args, by));
-        let everything = || self.hold_for(worker, db, command, args, options, from_master);
+        let everything = || self.hold_for(worker, db, command, args, options, session.caller);
         let (goes_beyond, is_heavy) = match &worker.script {
             Some(found) => (found.goes_beyond(), found.is_heavy()),
             // A library may keep values between calls, and these cannot be taken back.
             None => (lock(&self.scripts.functions).goes_beyond(args.at(1)), true),
         };
-        if from_master || goes_beyond || start == ScriptStart::All {
+        if session.caller.is_replay() || goes_beyond || start == ScriptStart::All {
             return everything();
         }
         // Events cannot be taken back, either.
@@ -57,7 +57,7 @@ impl Node {
         loop {
             let held = match right {
                 true => self.lock_with_right(worker, mask)?,
-                false => self.lock_stripes(worker, mask, false)?,
+                false => self.lock_stripes(worker, mask, Caller::Client)?,
             };
             if !right && self.keyspace.notes_changes() {
                 // Nor can invalidations.
@@ -105,7 +105,7 @@ impl Node {
 
     /// Runs a command of a script, under the script's stripes. The error, whose reply is written, is
     /// to be counted.
-    #[allow(clippy::too_many_arguments)]
+
     pub(crate) fn run_in_script(
         &self,
         worker: &mut Worker,
@@ -114,16 +114,15 @@ impl Node {
         args: &Args<'_>,
         keys: &mut Keys<'_>,
         reply: &mut Reply,
-        from_master: bool,
     ) -> Option<CommandError> {
         worker.env.in_script = true;
         // Admission has seen only the script's own arguments. These go to the keyspace, and to the record and the log.
-        let copies = if self.records(from_master) { 3 } else { 1 };
+        let copies = if self.records_for(session.caller) { 3 } else { 1 };
         let quota = reply.quota();
         quota.uses_reserve = true;
         let outcome = match quota.take_with(|| copies * requests::written_bytes(command.spec, args))
         {
-            Ok(()) => self.run_one(worker, session, command, args, keys, reply, from_master, true),
+            Ok(()) => self.run_one(worker, session, command, args, keys, reply, true),
             Err(error) => Err(error.into()),
         };
         worker.env.in_script = false;

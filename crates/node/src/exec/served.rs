@@ -4,6 +4,7 @@ use crate::base::stats::bump;
 use crate::exec::block::{Blocked, Served, WaitFor};
 use crate::exec::registry::{CommandRef, Run};
 use crate::exec::replay;
+use crate::exec::session::Caller;
 use crate::memory::requests;
 use crate::messages::tracking::Own;
 use crate::{Node, Worker};
@@ -61,15 +62,15 @@ impl Node {
         let ran = (*command, &args);
         match result {
             Ok(Effect::Block(block)) => {
-                self.settle(worker, own, keys, ran, &Effect::of(block.done), false, false);
+                self.settle(worker, own, keys, ran, &Effect::of(block.done), Caller::Client, false);
                 if let Some(permit) = permit {
                     replay::conclude(self, worker, None, permit, None);
                 }
                 return Served::Not;
             }
-            Ok(effect) => self.settle(worker, own, keys, ran, &effect, false, false),
+            Ok(effect) => self.settle(worker, own, keys, ran, &effect, Caller::Client, false),
             Err(error) => {
-                self.settle(worker, own, keys, ran, &Effect::None, false, false);
+                self.settle(worker, own, keys, ran, &Effect::None, Caller::Client, false);
                 reply.rewind(start);
                 self.stats.count_error(error.text());
                 reply.error_bytes(error.bytes());

@@ -78,10 +78,36 @@ pub enum ReplyMode {
     Skip,
 }
 
+/// Who sends a session's commands. Only a client's commands are checked for rights, limits, the role and the slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Client,
+    /// The replication stream.
+    Master,
+    /// The AOF, while it is loaded.
+    File,
+    /// The source of a slot migration. Its commands are logged like a client's.
+    Import,
+}
+
+impl Caller {
+    #[inline]
+    pub fn is_client(self) -> bool {
+        self == Caller::Client
+    }
+
+    /// Whether the commands come from this shard's own log, so that their effects are not logged again.
+    #[inline]
+    pub fn is_replay(self) -> bool {
+        matches!(self, Caller::Master | Caller::File)
+    }
+}
+
 /// One connection's state.
 pub struct Session {
     /// The shared part.
     pub info: Arc<ClientInfo>,
+    pub(crate) caller: Caller,
     /// Database.
     pub db: usize,
     /// RESP version.
@@ -129,8 +155,7 @@ pub struct Session {
     pub caching: bool,
     /// ASKING was said: it counts for the next command, or transaction.
     pub asking: bool,
-    /// It brings the keys of slots that are copied to this node: nothing is judged.
-    pub importing: bool,
+
     /// A FAILOVER that no sentinel led has held it: its writes are held on, to be run by the new master.
     pub is_forwarded: bool,
     /// The size of the reply to its last `HELLO 2 PROVE`.
@@ -206,10 +231,17 @@ impl Session {
         Session::of_user(info, access.default_user(), access.is_open())
     }
 
+    /// A session that needs no login, for a caller that is no client.
+    pub(crate) fn of_caller(caller: Caller, info: ClientInfo, access: &Access) -> Session {
+        info.master.store(caller.is_replay(), Relaxed);
+        Session { caller, authenticated: true, ..Session::new(info.into(), access) }
+    }
+
     /// A fresh session of the same connection and user.
     pub fn stand_in(&self) -> Session {
         let (info, user) = (Arc::clone(&self.info), Arc::clone(&self.user));
         Session {
+            caller: self.caller,
             db: self.db,
             early_password: self.early_password.clone(),
             ..Session::of_user(info, user, self.authenticated)
@@ -219,6 +251,7 @@ impl Session {
     fn of_user(info: Arc<ClientInfo>, user: Arc<UserCell>, authenticated: bool) -> Session {
         Session {
             info,
+            caller: Caller::Client,
             db: 0,
             protocol: Protocol::Resp2,
             user,
@@ -242,7 +275,7 @@ impl Session {
             after: Vec::new(),
             caching: false,
             asking: false,
-            importing: false,
+
             is_forwarded: false,
             proof_bytes: 0,
             prefixes: BTreeSet::new(),

@@ -1,6 +1,7 @@
 //! Runs several writes of the master's stream under one hold of their stripes.
 
 use crate::exec::registry::Run;
+use crate::exec::session::Caller;
 use crate::messages::tracking::Own;
 use crate::{Node, Prepared, Session, Worker};
 use commands::Flags;
@@ -39,11 +40,11 @@ impl Node {
         }
         let mut mask = StripeMask::default();
         writes.iter().filter_map(|write| write.place).for_each(|place| mask.add(place.stripe));
-        let options = self.key_options(worker, session, true);
-        let Ok(mut held) = self.lock_stripes(worker, mask, true) else { return 0 };
+        let options = self.key_options(worker, session);
+        let Ok(mut held) = self.lock_stripes(worker, mask, Caller::Master) else { return 0 };
         // Serving a blocked reader may need further stripes.
         if mask.iter().any(|stripe| held.stripe(stripe).has_waiters())
-            || self.times_changed(worker, true, Flags::WRITE)
+            || self.times_changed(worker, Caller::Master, Flags::WRITE)
         {
             return 0;
         }
@@ -53,8 +54,7 @@ impl Node {
             let (args, start_us) = (args_of(tried), worker.now.mono_us);
             keys.begin_next(args.at(command.single_key), place.hash);
             session.info.last_command.store(command.index as u32, Relaxed);
-            let outcome =
-                self.run_one(worker, session, command, &args, &mut keys, reply, true, true);
+            let outcome = self.run_one(worker, session, command, &args, &mut keys, reply, true);
             reply.rewind(empty);
             self.account(worker, session, command, &args, start_us, (outcome.is_err(), 0));
             tried += 1;

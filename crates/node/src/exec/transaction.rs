@@ -20,8 +20,8 @@ impl Node {
         exec: CommandRef,
         args: &Args<'_>,
         reply: &mut Reply,
-        from_master: bool,
     ) -> Next {
+        let caller = session.caller;
         let Some(multi) = session.multi.take() else {
             reply.error("ERR EXEC without MULTI");
             self.stats.count_error("ERR");
@@ -35,42 +35,41 @@ impl Node {
             return Next::Continue;
         }
         worker.script = None;
-        let options = self.key_options(worker, session, from_master);
-        let mut keys =
-            match self.hold_for_transaction(worker, session, &multi, options, from_master) {
-                Ok(keys) => keys,
-                Err(Unavailable::Busy) => {
-                    return self.refuse(session, Some(exec), &self.scripts.busy_error(), reply);
-                }
-                Err(Unavailable::Taken(obstacle)) => {
-                    session.multi = Some(multi);
-                    return Next::Park(obstacle);
-                }
-            };
+        let options = self.key_options(worker, session);
+        let mut keys = match self.hold_for_transaction(worker, session, &multi, options) {
+            Ok(keys) => keys,
+            Err(Unavailable::Busy) => {
+                return self.refuse(session, Some(exec), &self.scripts.busy_error(), reply);
+            }
+            Err(Unavailable::Taken(obstacle)) => {
+                session.multi = Some(multi);
+                return Next::Park(obstacle);
+            }
+        };
         if worker.mode == Mode::EventLoop && is_long(&multi, &keys) {
             session.multi = Some(multi);
             return Next::Long;
         }
-        if !from_master && session.is_killed() {
+        if caller.is_client() && session.is_killed() {
             return Next::Close;
         }
         self.take_time(worker, &mut keys);
-        if self.times_changed(worker, from_master, Flags::WRITE) {
+        if self.times_changed(worker, caller, Flags::WRITE) {
             drop(keys);
             session.multi = Some(multi);
             return match self.admit_again(worker, session, exec, args) {
                 Ok(()) => {
-                    if !session.importing {
+                    if caller.is_client() {
                         self.await_members(worker, session, exec, args);
                     }
-                    self.execute_transaction(worker, session, exec, args, reply, from_master)
+                    self.execute_transaction(worker, session, exec, args, reply)
                 }
                 Err(Again::Held(reason)) => Next::Hold(reason),
                 Err(Again::Dropped) => Next::Close,
                 Err(Again::Refuse(error)) => self.refuse(session, Some(exec), &error, reply),
             };
         }
-        if !from_master
+        if caller.is_client()
             && let Some(error) =
                 self.redirect_holding(worker, session, Some(&multi), exec, args, &keys)
         {
@@ -80,7 +79,7 @@ impl Node {
         let waits = |(command, args): &(CommandRef, OwnedArgs)| {
             self.waits_for_migration(session, command, &args.as_args())
         };
-        if !from_master && multi.queue.iter().any(waits) {
+        if caller.is_client() && multi.queue.iter().any(waits) {
             session.multi = Some(multi);
             return Next::Hold(super::HoldReason::KeyMigration);
         }
@@ -102,7 +101,7 @@ impl Node {
             }
         };
         let start = reply.mark();
-        let is_bounded = !from_master && !session.importing;
+        let is_bounded = caller.is_client();
         // Admission has promised this to the writes, so no read before them may take it.
         let promised =
             |command: CommandRef, args: &Args<'_>| 2 * requests::written_bytes(command.spec, args);
@@ -124,9 +123,10 @@ impl Node {
             keys.db = session.db;
             if std::mem::replace(&mut is_replica, self.is_replica()) != is_replica {
                 // Behind a REPLICAOF: only a master removes what has expired, and it has to.
-                keys.options.expire = self.key_options(worker, session, from_master).expire;
+                keys.options.expire = self.key_options(worker, session).expire;
             }
-            if !from_master && let Some(error) = self.refuse_queued(worker, session, command, &args)
+            if caller.is_client()
+                && let Some(error) = self.refuse_queued(worker, session, command, &args)
             {
                 self.stats.count_error(error.text());
                 bump(&worker.stats.commands[command.index].rejected, 1);
@@ -134,8 +134,7 @@ impl Node {
                 continue;
             }
             self.tell_monitors(worker, session, command, &args);
-            let outcome =
-                self.run_one(worker, session, command, &args, &mut keys, reply, from_master, true);
+            let outcome = self.run_one(worker, session, command, &args, &mut keys, reply, true);
             let failed = outcome.is_err();
             match outcome {
                 Ok(Outcome::Close) => next = Next::Close,
@@ -144,7 +143,7 @@ impl Node {
                     reply.rewind(mark);
                     self.count_failure(worker, &error);
                     reply.error_bytes(error.bytes());
-                    if from_master {
+                    if caller.is_replay() {
                         let to =
                             if self.persistence.is_loading() { Stray::File } else { Stray::Master };
                         self.note_stray_error(to, reply.since(mark), command.spec.name);
@@ -165,9 +164,9 @@ impl Node {
                 (session.numbering.as_deref_mut(), requests::storable(reply, start));
             replay::conclude(self, worker, numbering, permit, Some(reply));
         }
-        self.append_effects(worker, session, None, from_master);
+        self.append_effects(worker, session, None);
         if !worker.ready.is_empty() {
-            self.serve_blocked(worker, &mut keys);
+            self.serve_blocked(worker, caller, &mut keys);
         }
         if worker.gates_reads {
             self.note_gate(worker, &mut keys, gate_before, Flags::empty());
@@ -175,7 +174,9 @@ impl Node {
         worker.end_request(gate_before);
         drop(keys);
         worker.killed.drain(..).for_each(|client| self.kill_client(&client));
-        if !from_master && multi.queue.iter().any(|(command, _)| command.spec.name == "flushall") {
+        if caller.is_client()
+            && multi.queue.iter().any(|(command, _)| command.spec.name == "flushall")
+        {
             self.save_emptied(worker);
         }
         crate::command::transactions::end(self, session);
@@ -189,12 +190,11 @@ impl Node {
         session: &Session,
         multi: &Multi,
         options: KeyOptions,
-        from_master: bool,
     ) -> Result<Keys<'_>, Unavailable> {
         let mut mask = self.transaction_mask(session, multi);
         loop {
             let mut keys =
-                Keys::new(self.lock_stripes(worker, mask, from_master)?, session.db, options);
+                Keys::new(self.lock_stripes(worker, mask, session.caller)?, session.db, options);
             if self.blocking.is_empty() || mask == self.keyspace.all() {
                 return Ok(keys);
             }

@@ -81,8 +81,7 @@ pub struct Worker {
     pub(crate) verbatim: Vec<u8>,
     /// [`Log::tenure`](replication::Log::tenure) when the link that sent them was made.
     pub(crate) tenure: u64,
-    /// The commands that nobody judges are those of an append-only file, not of a master.
-    pub(crate) applies_file: bool,
+
     /// [`Role::era`](crate::Role::era) when the present command was admitted.
     pub(crate) era: u64,
     /// Where commands go in a cluster, as of `era`.
@@ -150,7 +149,7 @@ impl Worker {
             log_grew: false,
             verbatim: Vec::new(),
             tenure: 0,
-            applies_file: false,
+
             era: 0,
             routes: None,
             ready: VecDeque::new(),

@@ -1,5 +1,6 @@
 //! Requests on a node whose container or machine has no memory left.
 
+use crate::exec::session::Caller;
 use crate::testkit::Kit;
 use crate::{MemoryLimit, lock};
 use std::sync::atomic::Ordering::Relaxed;
@@ -98,7 +99,7 @@ fn pops_may_use_the_reserve() {
 fn a_replicated_command_is_never_refused() {
     let mut kit = full_node();
     let mut import = kit.connect();
-    import.importing = true;
+    import.caller = Caller::Import;
     for line in ["COPY list new", "LPOP list 10", "XAUTOCLAIM stream old d 0 0"] {
         let reply = kit.line_of(&mut import, line);
         assert!(!reply.starts_with('-') && reply.len() < 1000, "{line}");

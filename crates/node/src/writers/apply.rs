@@ -12,6 +12,7 @@ mod plain_writes;
 
 use crate::clients::info::ClientInfo;
 use crate::exec::replay;
+use crate::exec::session::Caller;
 use crate::slots::ownership::Copies;
 use crate::writers::evict::NextLook;
 use crate::{Next, Node, Prepared, Session, Worker};
@@ -20,7 +21,6 @@ use errors::{describe, is_data_error};
 use replication::AppliedPart;
 use resp::{Args, Batch, Decoder, Limits, ProtocolError, Reply};
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Writes of the master's stream that were applied and are not in the log yet, for the append-only
@@ -131,19 +131,10 @@ pub struct StreamApplier {
 impl StreamApplier {
     /// A fresh link to a master at `addr`. The stream has `db` selected.
     pub fn new(node: &Node, addr: String, now_ms: u64, worker: usize, db: usize) -> StreamApplier {
-        let info = Arc::new(ClientInfo::new(
-            node.clients.next_id(),
-            worker,
-            addr,
-            String::new(),
-            -1,
-            false,
-            now_ms,
-        ));
-        info.master.store(true, Relaxed);
-        node.clients.add(&info);
-        let mut session = Session::new(info, &node.access);
-        session.authenticated = true;
+        let id = node.clients.next_id();
+        let info = ClientInfo::new(id, worker, addr, String::new(), -1, false, now_ms);
+        let mut session = Session::of_caller(Caller::Master, info, &node.access);
+        node.clients.add(&session.info);
         crate::lock(&session.info.names).user = b"(superuser)".to_vec();
         session.select(db);
         StreamApplier {
@@ -207,7 +198,7 @@ impl StreamApplier {
         }
         self.buffer.extend_from_slice(bytes);
         self.session.info.last_active.store(worker.now.mono().0, Relaxed);
-        (worker.tenure, worker.applies_file) = (self.tenure, false);
+        worker.tenure = self.tenure;
         // The stream is no input of clients, by which a look at the memory in use would become due.
         worker.next_look = NextLook::default();
         let mut ahead = std::mem::take(&mut self.ahead);
@@ -421,18 +412,9 @@ pub struct FileApplier {
 impl FileApplier {
     /// A fresh one, at the beginning of a part.
     pub fn new(node: &Node, worker: usize) -> FileApplier {
-        let info = Arc::new(ClientInfo::new(
-            node.clients.next_id(),
-            worker,
-            String::new(),
-            String::new(),
-            -1,
-            false,
-            0,
-        ));
-        info.master.store(true, Relaxed);
-        let mut session = Session::new(info, &node.access);
-        session.authenticated = true;
+        let id = node.clients.next_id();
+        let info = ClientInfo::new(id, worker, String::new(), String::new(), -1, false, 0);
+        let session = Session::of_caller(Caller::File, info, &node.access);
         FileApplier { session, reply: Reply::default() }
     }
 
@@ -465,7 +447,7 @@ impl FileApplier {
             return Err(unsupported(command.spec.name, "wrong number of arguments"));
         }
         // No master's link comes in between.
-        (worker.tenure, worker.applies_file) = (node.log.tenure(), true);
+        worker.tenure = node.log.tenure();
         let (session, reply) = (&mut self.session, &mut self.reply);
         node.handle_prepared(worker, session, prepared, args, reply);
         node.end_waiting(worker, session, &[], true);

@@ -6,6 +6,7 @@
 pub(crate) mod memory;
 
 use crate::clients::info::ClientInfo;
+use crate::exec::session::Caller;
 use crate::slots::ownership::Markers;
 use crate::{Next, Node, Session, Worker};
 use resp::{Decoded, Decoder, Limits, Reply};
@@ -25,9 +26,8 @@ impl ImportApplier {
     pub fn new(node: &Node, worker: &Worker, slots: &cluster::SlotSet) -> ImportApplier {
         let (id, now) = (node.clients.next_id(), worker.now.mono().0);
         let (addr, laddr) = (String::new(), String::new());
-        let info = Arc::new(ClientInfo::new(id, worker.index, addr, laddr, -1, false, now));
-        let mut session = Session::new(info, &node.access);
-        (session.authenticated, session.importing) = (true, true);
+        let info = ClientInfo::new(id, worker.index, addr, laddr, -1, false, now);
+        let session = Session::of_caller(Caller::Import, info, &node.access);
         let (decoder, reply) = (Decoder::new(), Reply::default());
         let markers = Arc::new(Markers::new(slots.ranges()));
         ImportApplier { session, decoder, buffer: Vec::new(), reply, markers }

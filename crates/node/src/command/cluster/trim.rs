@@ -3,7 +3,7 @@
 //! Those servers replicate the commands themselves. We log one DEL per key, which every replica understands.
 
 use super::change::{ranges_from, slot};
-use super::is_replicated;
+
 use crate::{After, NodeCtx};
 use cluster::SlotSet;
 use commands::CommandError;
@@ -25,7 +25,7 @@ pub fn trimslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result<After, Com
         return Err(CommandError::owned(format!("ERR Slot {} specified multiple times", pair[0])));
     }
     // A replica may learn of the new owner later than its master did.
-    if let Some(routes) = cx.node.cluster.routes().filter(|_| !is_replicated(cx))
+    if let Some(routes) = cx.node.cluster.routes().filter(|_| !cx.session.caller.is_replay())
         && let Some(slot) = slots.iter().find(|&&slot| routes.is_mine(slot) || routes.moving(slot))
     {
         return Err(CommandError::owned(format!("ERR the slot {slot} is served by this node")));
@@ -47,7 +47,7 @@ pub fn flushslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result<After, Com
 
 /// Deletes the keys of these slots in every database. All stripes are held.
 fn delete_keys(cx: &mut NodeCtx<'_, '_>, slots: &[u16]) -> Result<After, CommandError> {
-    let is_ours = !is_replicated(cx);
+    let is_ours = !cx.session.caller.is_replay();
     let routes = cx.node.cluster.routes();
     let is_moving = |slot: u16| {
         cx.node.moves.is_importing(slot)

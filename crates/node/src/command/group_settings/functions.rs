@@ -79,7 +79,7 @@ pub(crate) fn change_functions(
     let after = commit(cx, args, image, |out| out.buffer_mut().extend(reply));
     if after.is_err() {
         load(node, &old).map_err(|why| CommandError::owned(format!("ERR {why}")))?;
-    } else if is_new && node.records(false) {
+    } else if is_new && node.records() {
         cx.worker.record.push_args(None, Targets::ALL, args);
     }
     after

@@ -94,7 +94,7 @@ pub fn adopt(node: &Node, old: Version, image: &Image, founds: bool) -> Result<(
 
 /// Logs a command that no client has sent. All stripes are held.
 pub(super) fn append(node: &Node, targets: Targets, words: &[&[u8]]) {
-    if node.records(false) {
+    if node.records() {
         let mut command = Vec::new();
         resp::encode_command(&mut command, words);
         crate::storage::backup::mark_time(node, node.now().unix());

@@ -166,7 +166,7 @@ fn what_changed_all_the_same_is_sent_again() {
     kit.line("mset a 1 b 2 c 3");
     let (ticket, _) = send_off(&mut kit, "migrate h 7 \"\" 0 5 keys a b c");
     let session = kit.connect();
-    let options = kit.node.key_options(&kit.worker, &session, false);
+    let options = kit.node.key_options(&kit.worker, &session);
     let mut keys = Keys::new(kit.node.keyspace.hold(kit.node.keyspace.all()), 0, options);
     keys.set_string(b"a", b"new", SetTtl::Clear);
     keys.modified(EventClass::STRING, "set", b"a");

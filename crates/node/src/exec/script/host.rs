@@ -4,6 +4,7 @@
 use super::share::Shared;
 use super::{Running, Script};
 use crate::exec::registry::{CommandRef, registry};
+use crate::exec::session::Caller;
 use crate::exec::{Writer, databases};
 use crate::{Node, Session, Worker};
 use acl::Context;
@@ -30,7 +31,7 @@ pub(super) struct ScriptHost<'a, 'k> {
     pub flags: scripting::Flags,
     /// Called as an _RO command, or flagged `no-writes`.
     pub read_only: bool,
-    pub from_master: bool,
+
     /// The slot of its keys, in a cluster.
     pub slot: Option<u16>,
     pub repl: i64,
@@ -101,7 +102,7 @@ impl ScriptHost<'_, '_> {
                 "ERR Through the router, a script cannot use a key name that is reserved for another database",
             ));
         }
-        let obey = self.from_master;
+        let obey = self.session.caller.is_replay();
         let stale =
             node.is_replica() && !node.repl().is_link_up() && !config.replica_serve_stale_data;
         if stale && !obey && !flags.contains(Flags::STALE) {
@@ -176,7 +177,7 @@ impl Host for ScriptHost<'_, '_> {
         if !self.has_all() && !self.prepare_call(command, &args, shown) {
             return Err(Vec::new());
         }
-        if !self.from_master
+        if !self.session.caller.is_replay()
             && let Some(_elsewhere) = self.node.redirect_holding(
                 self.worker,
                 self.session,
@@ -203,15 +204,8 @@ impl Host for ScriptHost<'_, '_> {
         let targets = self.worker.targets;
         self.worker.targets = targets_of(self.repl);
         let timing = self.node.time_in_script(self.worker, command);
-        let failed = self.node.run_in_script(
-            self.worker,
-            self.session,
-            command,
-            &args,
-            self.keys,
-            reply,
-            self.from_master,
-        );
+        let failed =
+            self.node.run_in_script(self.worker, self.session, command, &args, self.keys, reply);
         self.worker.targets = targets;
         if let Some(database) = self.session.info.databases.pinned() {
             databases::strip_reply(database, command.spec, reply);
@@ -288,12 +282,12 @@ pub(super) fn may_start(
     worker: &Worker,
     flags: scripting::Flags,
     read_only: bool,
-    from_master: bool,
+    caller: Caller,
 ) -> Result<(), CommandError> {
     let config = &worker.settings.config;
     let stale = node.is_replica() && !node.repl().is_link_up() && !config.replica_serve_stale_data;
     if flags.compat {
-        if stale && !from_master {
+        if stale && !caller.is_replay() {
             return Err(CommandError::new(
                 "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
             ));
@@ -305,20 +299,20 @@ pub(super) fn may_start(
             "ERR Can not run script on cluster, 'no-cluster' flag is set.",
         ));
     }
-    if stale && !flags.allow_stale && !from_master {
+    if stale && !flags.allow_stale && !caller.is_replay() {
         return Err(CommandError::new(
             "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag is not set on the script.",
         ));
     }
     if !flags.no_writes {
-        if node.is_replica() && config.replica_read_only && !from_master {
+        if node.is_replica() && config.replica_read_only && !caller.is_replay() {
             return Err(CommandError::new(
                 "READONLY Can not run script with write flag on readonly replica",
             ));
         }
         if let Some(error) = node
             .refuse_writes(config, Writer::Script)
-            .filter(|_| !from_master && !node.is_replica())
+            .filter(|_| !caller.is_replay() && !node.is_replica())
         {
             return Err(error);
         }
@@ -328,7 +322,7 @@ pub(super) fn may_start(
             ));
         }
     }
-    if !worker.has_room && !flags.allow_oom && !flags.no_writes && !from_master {
+    if !worker.has_room && !flags.allow_oom && !flags.no_writes && !caller.is_replay() {
         return Err(CommandError::new(
             "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
         ));

@@ -312,8 +312,7 @@ fn run(
     keys: &[&[u8]],
     argv: &[&[u8]],
 ) -> Result<After> {
-    let from_master = cx.session.info.master.load(Ordering::Relaxed);
-    may_start(cx.node, cx.worker, start.flags, start.read_only, from_master)?;
+    may_start(cx.node, cx.worker, start.flags, start.read_only, cx.session.caller)?;
     let budget = &cx.worker.settings.memory;
     let spare = cx.reply.quota().spare();
     engine.limit_growth(spare.map(|spare| cx.node.memory.script_growth_max(budget, spare)));
@@ -323,7 +322,7 @@ fn run(
         started_us: cx.node.host.mono_us(),
         fate: Fate::default(),
         is_late: AtomicBool::new(false),
-        from_master,
+        from_master: cx.session.caller.is_replay(),
     });
     let threshold = cx.worker.settings.config.busy_reply_threshold;
     // The script has the connection's session. What its commands may change there is put back.
@@ -352,7 +351,6 @@ fn run(
         script: start.script,
         flags: start.flags,
         read_only: start.read_only || start.flags.no_writes,
-        from_master,
         slot,
         repl: scripting::REPL_AOF | scripting::REPL_REPLICA,
         threshold_us: if threshold == 0 { u64::MAX } else { threshold.saturating_mul(1000) },
