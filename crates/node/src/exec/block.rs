@@ -11,7 +11,6 @@ use self::claim::Claim;
 use crate::access::UserCell;
 use crate::exec::connection::BlockedOn;
 use crate::exec::registry::CommandRef;
-use crate::exec::session::Caller;
 use crate::exec::worker::Worker;
 use crate::{Message, Node, lock};
 use commands::{Block, Group};
@@ -568,11 +567,7 @@ impl Node {
 
     /// Serves those who wait for the keys in `worker.ready`, oldest first, as long as there is
     /// something for them. Runs under the locks of the push; what they take is appended behind it.
-    pub(crate) fn serve_blocked(&self, worker: &mut Worker, caller: Caller, keys: &mut Keys<'_>) {
-        if caller == Caller::File {
-            // What a file tells has been served before.
-            return worker.ready.clear();
-        }
+    pub(crate) fn serve_blocked(&self, worker: &mut Worker, keys: &mut Keys<'_>) {
         let own_db = keys.db;
         // The transaction that has brought something may have taken long.
         keys.options.now = worker.now.unix();
@@ -601,11 +596,10 @@ impl Node {
                     continue;
                 }
                 let mut reply = Reply::new(blocked.protocol);
-                let served = self.run_served(worker, keys, &blocked, &mut reply);
+                let (served, position) = self.run_served(worker, keys, &blocked, &mut reply);
                 if served == Served::Not {
                     blocked.claim.release();
-                    // It may have found a key whose time had come.
-                    self.append_record(worker, None);
+
                     continue;
                 }
                 for name in &block.keys {
@@ -613,7 +607,7 @@ impl Node {
                     keys.held().stripe(at).stop_waiting(db, name, ticket);
                 }
                 self.blocking.remove(ticket);
-                let position = self.append_record(worker, None).unwrap_or(Position::START);
+                let position = position.unwrap_or(Position::START);
                 self.answer(&blocked, reply.into_bytes(), position, served == Served::Refused);
                 let is_emptied = !block.on_removal && keys.view(&key).is_none();
                 if is_emptied && self.blocking.told_of_removal(db, &key).is_empty() {

@@ -4,7 +4,7 @@ use crate::base::stats::bump;
 use crate::exec::registry::CommandRef;
 use crate::exec::session::Caller;
 use crate::messages::tracking::Own;
-use crate::{Node, Session, Worker};
+use crate::{Node, Worker};
 use commands::{Effect, Flags, keys_of};
 use keyspace::{Change, EventClass, KeyEvent, Keys, StripeMask};
 use replication::Targets;
@@ -151,22 +151,6 @@ impl Node {
         }
         if !(worker.needs.copies.is_some() && self.in_sync().awaits_fsync()) {
             worker.needs.read = worker.needs.read.max(seen);
-        }
-    }
-
-    /// Puts what the command did on the log, under its locks. `command`: see [`Node::append_record`].
-    pub(super) fn append_effects(
-        &self,
-        worker: &mut Worker,
-        session: &mut Session,
-        command: Option<&Args<'_>>,
-    ) {
-        if session.caller.is_replay() {
-            if session.multi.is_none() {
-                self.append_verbatim(worker, session.db);
-            }
-        } else if let Some(position) = self.append_record(worker, command) {
-            session.last_write = position;
         }
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod prepare;
 pub(crate) mod propagate;
 pub(crate) mod registry;
 pub mod replay;
+mod request;
 pub(crate) mod reserved;
 mod retry;
 mod route;
@@ -37,6 +38,7 @@ pub(crate) use self::admit::{LOADING, Writer, command_allowed};
 pub(crate) use self::cost::Cost;
 use self::locks::Unavailable;
 pub(crate) use self::long_sort::HalfSorted;
+use self::request::{Request, Stop};
 pub(crate) use self::route::NOT_LOCAL;
 pub(crate) use self::sync_mode::NOT_APPOINTED;
 use crate::exec::connection::{HoldReason, State};
@@ -134,7 +136,7 @@ impl Node {
                 self.process(worker, session, prepared, args, reply)
             }),
         };
-        self.after_pushes(worker);
+        self.after_unlock(worker, &mut Own { id: session.info.id, after: &mut session.after });
         if let Some(numbering) = &mut session.numbering
             && let Some(ending) = replay::ending(next)
         {
@@ -144,20 +146,14 @@ impl Node {
                 false => numbering.count(ending, reply.since(mark), session.multi.is_some()),
             }
         }
-        if worker.mode != Mode::EventLoop {
-            worker.stats.locked_at_us.store(0, Relaxed);
-            self.do_later();
-        }
+
         if let Some(asked) = asked
             && next == Next::Continue
         {
             let usec = worker.now.mono_us.saturating_sub(start_us);
             self.cluster.slot_stats.note(asked, usec, reply.len_since(mark));
         }
-        if !worker.changed.is_empty() {
-            let mut own = Own { id: session.info.id, after: &mut session.after };
-            self.broadcast(&mut worker.changed, &mut own);
-        }
+
         let is_put_off = matches!(next, Next::Long | Next::Park(_));
         session.was_monitored &= is_put_off;
         if is_put_off || matches!(next, Next::Hold(_)) {
@@ -230,8 +226,7 @@ impl Node {
             && (session.multi.is_some() || databases::sweep(&session.info, command, args).is_none())
         {
             let error = CommandError::arity(command.spec.name);
-            bump(&worker.stats.commands[command.index].rejected, 1);
-            return self.refuse(session, Some(command), &error, reply);
+            return self.reject(worker, session, command, &error, reply);
         }
         let caller = session.caller;
         if caller == Caller::Master {
@@ -257,8 +252,7 @@ impl Node {
                 }
                 Admission::Held(reason) => return Next::Hold(reason),
                 Admission::Refuse(error) => {
-                    bump(&worker.stats.commands[command.index].rejected, 1);
-                    return self.refuse(session, Some(command), &error, reply);
+                    return self.reject(worker, session, command, &error, reply);
                 }
             }
         }
@@ -303,6 +297,19 @@ impl Node {
             }
             next => next,
         }
+    }
+
+    /// Refuses a command, and counts that in its statistics.
+    fn reject(
+        &self,
+        worker: &Worker,
+        session: &mut Session,
+        command: CommandRef,
+        error: &CommandError,
+        reply: &mut Reply,
+    ) -> Next {
+        bump(&worker.stats.commands[command.index].rejected, 1);
+        self.refuse(session, Some(command), error, reply)
     }
 
     /// Answers with an error; a transaction in progress is spoilt.
@@ -420,8 +427,7 @@ impl Node {
                 if let Unavailable::Taken(obstacle) = why {
                     return Next::Park(obstacle);
                 }
-                bump(&worker.stats.commands[command.index].rejected, 1);
-                return self.refuse(session, Some(command), &self.scripts.busy_error(), reply);
+                return self.reject(worker, session, command, &self.scripts.busy_error(), reply);
             }
         };
         let known = place.map(|place| (args.at(command.single_key), place.hash));
@@ -431,44 +437,22 @@ impl Node {
         if worker.mode == Mode::EventLoop && cost::estimate(command, args, keys) >= cost::LONG {
             return Next::Long;
         }
-        if caller == Caller::Import && self.is_replica() {
-            return Next::Close;
-        }
-
-        if caller.is_client() && session.is_killed() {
-            worker.script = None;
-            return Next::Close;
-        }
-        self.take_time(worker, keys);
-        if self.times_changed(worker, caller, command.spec.flags) {
-            drop(held);
-            worker.script = None;
-            return self.start_again(worker, session, command, place, args, reply);
-        }
-        if caller.is_client()
-            && let Some(error) = self.redirect_holding(worker, session, None, command, args, keys)
-        {
-            drop(held);
-            worker.script = None;
-            bump(&worker.stats.commands[command.index].rejected, 1);
-            return self.refuse(session, Some(command), &error, reply);
-        }
-        if caller.is_client() && self.waits_for_migration(session, command, args) {
-            worker.script = None;
-            return Next::Hold(HoldReason::KeyMigration);
-        }
-        let permit = match replay::permit(&self.replay, worker, session, || {
-            replay::may_write(command, args)
-        }) {
-            Ok(permit) => permit,
-            Err(error) => {
-                drop(held);
-                worker.script = None;
-                return self.refuse(session, Some(command), &error, reply);
-            }
-        };
-        let mark = reply.mark();
-        let gate_before = worker.needs.write;
+        let request =
+            match Request::begin(self, worker, session, (command, args), None, keys, reply) {
+                Ok(request) => request,
+                Err(why) => {
+                    drop(held);
+                    return self.stop_or_repeat(
+                        why,
+                        worker,
+                        session,
+                        (command, args),
+                        place,
+                        reply,
+                    );
+                }
+            };
+        let mark = request.mark;
         let outcome = self.run_one(worker, session, command, args, keys, reply, false);
         let mut failed = false;
         let next = match outcome {
@@ -490,11 +474,16 @@ impl Node {
             }
             Ok(Outcome::Again) => {
                 reply.rewind(mark);
-                if let Some(permit) = permit {
-                    replay::conclude(self, worker, None, permit, None);
-                }
+                request.cancel(self, worker);
                 drop(held);
-                return self.start_again(worker, session, command, place, args, reply);
+                return self.stop_or_repeat(
+                    Stop::Readmit,
+                    worker,
+                    session,
+                    (command, args),
+                    place,
+                    reply,
+                );
             }
             Err(error) => {
                 failed = true;
@@ -504,19 +493,8 @@ impl Node {
                 Next::Continue
             }
         };
-        if let Some(permit) = permit {
-            let has_ended = matches!(next, Next::Continue | Next::Close);
-            let reply = has_ended.then(|| requests::storable(reply, mark));
-            replay::conclude(self, worker, session.numbering.as_deref_mut(), permit, reply);
-        }
-        self.append_effects(worker, session, Some(args));
-        if !worker.ready.is_empty() {
-            self.serve_blocked(worker, caller, keys);
-        }
-        if worker.gates_reads {
-            self.note_gate(worker, keys, gate_before, command.spec.flags);
-        }
-        worker.end_request(gate_before);
+        let ended = matches!(next, Next::Continue | Next::Close).then_some(&mut *reply);
+        request.commit(self, worker, session, Some((command, args)), keys, ended);
         drop(held);
         if command.spec.name == "flushall" && !failed && caller.is_client() {
             self.save_emptied(worker);
@@ -528,6 +506,21 @@ impl Node {
             self.account(worker, session, command, args, start_us, (failed, reply.len_since(mark)));
         }
         next
+    }
+
+    /// Deals with a command that did not begin, or with a script that needs more stripes. No stripe is held.
+    #[cold]
+    fn stop_or_repeat(
+        &self,
+        why: Stop,
+        worker: &mut Worker,
+        session: &mut Session,
+        (command, args): (CommandRef, &Args<'_>),
+        place: Option<Place>,
+        reply: &mut Reply,
+    ) -> Next {
+        let next = self.stop(why, worker, session, (command, args), reply);
+        next.unwrap_or_else(|| self.execute(worker, session, command, place, args, reply))
     }
 
     /// After FLUSHALL the file is emptied, too: what was removed must not come back when the process ends
@@ -695,48 +688,6 @@ impl Node {
             self.remember_reads(session.id(), keys, command, args);
         }
         result.map(|_| outcome)
-    }
-}
-
-/// Why a command that was admitted once does not run after all.
-enum Again {
-    Held(HoldReason),
-    /// It is of a master that this node follows no more.
-    Dropped,
-    Refuse(CommandError),
-}
-
-impl Node {
-    /// Whether the role has changed, or a pause has begun, between a command's admission and its
-    /// locks; under them both stay.
-    #[inline]
-    fn times_changed(&self, worker: &Worker, caller: Caller, flags: Flags) -> bool {
-        match caller {
-            Caller::Client => self.role().era() != worker.era,
-            Caller::Master => self.log.tenure() != worker.tenure || self.pause_holds(worker, flags),
-            Caller::File => self.log.tenure() != worker.tenure,
-            Caller::Import => false,
-        }
-    }
-
-    #[cold]
-    fn admit_again(
-        &self,
-        worker: &mut Worker,
-        session: &Session,
-        command: CommandRef,
-        args: &Args<'_>,
-    ) -> Result<(), Again> {
-        if session.caller.is_replay() {
-            let is_dropped = self.log.tenure() != worker.tenure;
-            return Err(if is_dropped { Again::Dropped } else { Again::Held(HoldReason::Pause) });
-        }
-        self.note_era(worker);
-        match self.admit(worker, session, command, args) {
-            Admission::Run => Ok(()),
-            Admission::Held(reason) => Err(Again::Held(reason)),
-            Admission::Refuse(error) => Err(Again::Refuse(error)),
-        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! Reruns blocked commands that time alone can satisfy (XREADGROUP with CLAIM).
 
 use super::Writer;
-use crate::exec::session::Caller;
 use crate::messages::tracking::Own;
 use crate::{Node, Worker};
 use commands::{Block, Flags};
@@ -40,15 +39,9 @@ impl Node {
         worker.begin_turn();
         self.take_time(worker, &mut keys);
         worker.ready.extend(block.keys.iter().map(|key| (db, key.clone())));
-        self.serve_blocked(worker, Caller::Client, &mut keys);
-        if worker.gates_reads {
-            self.note_gate(worker, &mut keys, 0, Flags::WRITE);
-        }
+        self.serve_and_gate(worker, &mut keys, 0, Flags::WRITE);
         drop(keys);
-        self.after_pushes(worker);
-        if !worker.changed.is_empty() {
-            self.broadcast(&mut worker.changed, &mut Own { id: 0, after: &mut Vec::new() });
-        }
+        self.after_unlock(worker, &mut Own { id: 0, after: &mut Vec::new() });
         true
     }
 }

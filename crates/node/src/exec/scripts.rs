@@ -1,6 +1,6 @@
-//! The stripes of a script, and its second start.
+//! The stripes of a script, and the commands that it calls.
 
-use super::{Again, Next, Unavailable};
+use super::Unavailable;
 use crate::exec::registry::{CommandEntry, CommandRef};
 use crate::exec::script::{EvalBy, Found, ScriptStart};
 use crate::exec::session::Caller;
@@ -80,26 +80,6 @@ impl Node {
                 return Ok(keys.into_held());
             }
             mask = wider;
-        }
-    }
-
-    /// Judges and runs a command once more whose first try came to nothing: the role changed before
-    /// it had its stripes, or it is a script that needs more of them. No stripe is held.
-    #[cold]
-    pub(super) fn start_again(
-        &self,
-        worker: &mut Worker,
-        session: &mut Session,
-        command: CommandRef,
-        place: Option<keyspace::Place>,
-        args: &Args<'_>,
-        reply: &mut Reply,
-    ) -> Next {
-        match self.admit_again(worker, session, command, args) {
-            Ok(()) => self.execute(worker, session, command, place, args, reply),
-            Err(Again::Held(reason)) => Next::Hold(reason),
-            Err(Again::Dropped) => Next::Close,
-            Err(Again::Refuse(error)) => self.refuse(session, Some(command), &error, reply),
         }
     }
 

@@ -1,9 +1,9 @@
 //! The commands of those who have waited for elements of a key, once there may be some.
 
+use super::request::Request;
 use crate::base::stats::bump;
 use crate::exec::block::{Blocked, Served, WaitFor};
 use crate::exec::registry::{CommandRef, Run};
-use crate::exec::replay;
 use crate::exec::session::Caller;
 use crate::memory::requests;
 use crate::messages::tracking::Own;
@@ -11,38 +11,33 @@ use crate::{Node, Worker};
 use acl::Context;
 use commands::{CommandError, Ctx, Effect};
 use keyspace::Keys;
+use replication::Position;
 use resp::{Args, Reply};
 
 impl Node {
-    /// Runs the command of somebody who waited.
+    /// Runs a blocked client's command, and logs its effects. Also returns their end in the log.
     pub(crate) fn run_served(
         &self,
         worker: &mut Worker,
         keys: &mut Keys<'_>,
         blocked: &Blocked,
         reply: &mut Reply,
-    ) -> Served {
+    ) -> (Served, Option<Position>) {
         let WaitFor::Keys { command, args, is_tracked, .. } = &blocked.what else {
-            return Served::Not;
+            return (Served::Not, None);
         };
-        let Run::Data(run) = command.run else { return Served::Not };
+        let Run::Data(run) = command.run else { return (Served::Not, None) };
         let args = args.as_args();
-        let refusal = self.refuse_served(worker, blocked, command, &args);
-        let slip = blocked.slip.filter(|_| replay::may_write(command, &args));
-        let permit = match refusal.or_else(|| self.redirect_served(worker, keys, blocked)) {
-            Some(error) => Err(error),
-            None => slip.map(|slip| replay::permit_slip(&self.replay, worker, slip)).transpose(),
-        };
-        let permit = match permit {
-            Ok(permit) => permit,
+        let request = match Request::resume(self, worker, blocked, (command, &args), keys, reply) {
+            Ok(request) => request,
             Err(error) => {
                 bump(&worker.stats.commands[command.index].rejected, 1);
                 self.stats.count_error(error.text());
                 reply.error_bytes(error.bytes());
-                return Served::Refused;
+                return (Served::Refused, None);
             }
         };
-        let start = reply.mark();
+        let start = request.mark;
         self.memory.begin_served(reply);
         requests::begin_command(command.spec, reply);
         let env = &mut worker.env;
@@ -63,10 +58,8 @@ impl Node {
         match result {
             Ok(Effect::Block(block)) => {
                 self.settle(worker, own, keys, ran, &Effect::of(block.done), Caller::Client, false);
-                if let Some(permit) = permit {
-                    replay::conclude(self, worker, None, permit, None);
-                }
-                return Served::Not;
+                // It may have found a key that has expired.
+                return (Served::Not, request.append(self, worker, None, None, None));
             }
             Ok(effect) => self.settle(worker, own, keys, ran, &effect, Caller::Client, false),
             Err(error) => {
@@ -76,18 +69,16 @@ impl Node {
                 reply.error_bytes(error.bytes());
             }
         }
-        if let Some(permit) = permit {
-            replay::conclude(self, worker, None, permit, Some(requests::storable(reply, start)));
-        }
+        let position = request.append(self, worker, None, None, Some(reply));
         if *is_tracked {
             self.remember_reads(blocked.client, keys, command, &args);
         }
         reply.buffer_mut().extend_from_slice(&after);
-        Served::Ran
+        (Served::Ran, position)
     }
 
     /// Rights are asked for again when a wait ends: they may have changed since.
-    fn refuse_served(
+    pub(super) fn refuse_served(
         &self,
         worker: &Worker,
         blocked: &Blocked,

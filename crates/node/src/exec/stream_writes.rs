@@ -1,5 +1,6 @@
 //! Runs several writes of the master's stream under one hold of their stripes.
 
+use super::request::Request;
 use crate::exec::registry::Run;
 use crate::exec::session::Caller;
 use crate::messages::tracking::Own;
@@ -43,13 +44,14 @@ impl Node {
         let options = self.key_options(worker, session);
         let Ok(mut held) = self.lock_stripes(worker, mask, Caller::Master) else { return 0 };
         // Serving a blocked reader may need further stripes.
-        if mask.iter().any(|stripe| held.stripe(stripe).has_waiters())
-            || self.times_changed(worker, Caller::Master, Flags::WRITE)
-        {
+        if mask.iter().any(|stripe| held.stripe(stripe).has_waiters()) {
             return 0;
         }
         let (mut keys, empty, mut tried) = (Keys::new(held, session.db, options), reply.mark(), 0);
-        self.take_time(worker, &mut keys);
+        let Some(first) = writes.first().and_then(|write| write.command) else { return 0 };
+        let begun =
+            Request::begin(self, worker, session, (first, &args_of(0)), None, &mut keys, reply);
+        let Ok(request) = begun else { return 0 };
         for (command, place) in writes.iter().map_while(|write| write.command.zip(write.place)) {
             let (args, start_us) = (args_of(tried), worker.now.mono_us);
             keys.begin_next(args.at(command.single_key), place.hash);
@@ -65,17 +67,9 @@ impl Node {
             }
         }
         append(worker, tried);
-        worker.end_request(worker.needs.write);
+        request.commit(self, worker, session, None, &mut keys, None);
         drop(keys);
-        self.after_pushes(worker);
-        worker.stats.locked_at_us.store(0, Relaxed);
-        self.do_later();
-        if !worker.changed.is_empty() {
-            self.broadcast(
-                &mut worker.changed,
-                &mut Own { id: session.info.id, after: &mut session.after },
-            );
-        }
+        self.after_unlock(worker, &mut Own { id: session.info.id, after: &mut session.after });
         tried
     }
 }

@@ -1,15 +1,15 @@
 //! EXEC: all queued commands under all their stripes, as one record.
 
-use super::{Again, Next, Outcome, Unavailable, cost};
+use super::request::Request;
+use super::{Next, Outcome, Unavailable, cost};
 use crate::base::stats::bump;
 use crate::exec::registry::CommandRef;
-use crate::exec::replay;
 use crate::exec::session::Multi;
 use crate::memory::requests;
 use crate::{Mode, Node, Session, Stray, Worker};
 use commands::{Flags, keys_of};
 use keyspace::{KeyOptions, Keys, StripeMask};
-use resp::{Args, OwnedArgs, Reply};
+use resp::{Args, Reply};
 
 impl Node {
     /// EXEC: all queued commands under all their stripes, as one record.
@@ -50,57 +50,19 @@ impl Node {
             session.multi = Some(multi);
             return Next::Long;
         }
-        if caller.is_client() && session.is_killed() {
-            return Next::Close;
-        }
-        self.take_time(worker, &mut keys);
-        if self.times_changed(worker, caller, Flags::WRITE) {
-            drop(keys);
-            session.multi = Some(multi);
-            return match self.admit_again(worker, session, exec, args) {
-                Ok(()) => {
-                    if caller.is_client() {
-                        self.await_members(worker, session, exec, args);
-                    }
-                    self.execute_transaction(worker, session, exec, args, reply)
-                }
-                Err(Again::Held(reason)) => Next::Hold(reason),
-                Err(Again::Dropped) => Next::Close,
-                Err(Again::Refuse(error)) => self.refuse(session, Some(exec), &error, reply),
-            };
-        }
-        if caller.is_client()
-            && let Some(error) =
-                self.redirect_holding(worker, session, Some(&multi), exec, args, &keys)
-        {
-            drop(keys);
-            return self.refuse(session, Some(exec), &error, reply);
-        }
-        let waits = |(command, args): &(CommandRef, OwnedArgs)| {
-            self.waits_for_migration(session, command, &args.as_args())
-        };
-        if caller.is_client() && multi.queue.iter().any(waits) {
-            session.multi = Some(multi);
-            return Next::Hold(super::HoldReason::KeyMigration);
-        }
-        if crate::command::transactions::watched_key_changed(session, &mut keys) {
-            drop(keys);
-            crate::command::transactions::end(self, session);
-            reply.null_array();
-            return Next::Continue;
-        }
-        let writes =
-            |(command, args): &(CommandRef, OwnedArgs)| replay::may_write(command, &args.as_args());
-        let permit = match replay::permit(&self.replay, worker, session, || {
-            multi.queue.iter().any(writes)
-        }) {
-            Ok(permit) => permit,
-            Err(error) => {
+        let begun =
+            Request::begin(self, worker, session, (exec, args), Some(&multi), &mut keys, reply);
+        let request = match begun {
+            Ok(request) => request,
+            Err(why) => {
                 drop(keys);
-                return self.refuse(session, Some(exec), &error, reply);
+                session.multi = Some(multi);
+                return self.stop(why, worker, session, (exec, args), reply).unwrap_or_else(|| {
+                    self.await_members(worker, session, exec, args);
+                    self.execute_transaction(worker, session, exec, args, reply)
+                });
             }
         };
-        let start = reply.mark();
         let is_bounded = caller.is_client();
         // Admission has promised this to the writes, so no read before them may take it.
         let promised =
@@ -111,7 +73,7 @@ impl Node {
                 multi.queue.iter().map(|(command, args)| promised(command, &args.as_args())).sum();
         }
         reply.array(multi.queue.len());
-        let gate_before = worker.needs.write;
+
         let (mut next, mut is_replica) = (Next::Continue, self.is_replica());
         for (command, args) in &multi.queue {
             let args = args.as_args();
@@ -159,19 +121,7 @@ impl Node {
                 (failed, reply.since(mark).len()),
             );
         }
-        if let Some(permit) = permit {
-            let (numbering, reply) =
-                (session.numbering.as_deref_mut(), requests::storable(reply, start));
-            replay::conclude(self, worker, numbering, permit, Some(reply));
-        }
-        self.append_effects(worker, session, None);
-        if !worker.ready.is_empty() {
-            self.serve_blocked(worker, caller, &mut keys);
-        }
-        if worker.gates_reads {
-            self.note_gate(worker, &mut keys, gate_before, Flags::empty());
-        }
-        worker.end_request(gate_before);
+        request.commit(self, worker, session, None, &mut keys, Some(reply));
         drop(keys);
         worker.killed.drain(..).for_each(|client| self.kill_client(&client));
         if caller.is_client()
