@@ -67,7 +67,7 @@ pub struct Node {
     pub(crate) pubsub: PubSub,
     /// The subscriptions of `ROUTER EVENTS`.
     pub(crate) router_events: PubSub,
-    /// Who follows this shard's ring; see [`crate::exec::replay::Feed`].
+    /// Who follows this shard's ring; see [`crate::routed::feed::Feed`].
     pub(crate) feeds: PubSub,
     pub(crate) replay: crate::exec::replay::Replay,
     /// Client-side caching.

@@ -42,6 +42,7 @@ const EXCEPTIONS: &[&str] = &[
     "access/sentinels.rs",
     "messages/pubsub.rs",
     "messages/tracking.rs",
+    "routed/feed.rs",
     "routed/watches.rs",
     "slots/cluster.rs",
     "slots/export.rs",

@@ -502,8 +502,12 @@ impl Node {
     pub fn may_listen_on(&self, session: &Session) -> bool {
         let rules = session.user.rules.load();
         let mut channels = session.channels.iter().chain(&session.shards);
-        let mut routed =
-            session.events.iter().map(|(topic, name)| (*topic, name)).chain(session.feed.names());
+        let mut routed = session
+            .routed
+            .events
+            .iter()
+            .map(|(topic, name)| (*topic, name))
+            .chain(session.routed.feed.names());
         channels.all(|channel| rules.may_listen(channel, false))
             && session.patterns.iter().all(|pattern| rules.may_listen(pattern, true))
             && routed.all(|(topic, name)| {

@@ -37,7 +37,7 @@ impl Node {
         args: &Args<'_>,
     ) -> Result<bool, CommandError> {
         let client = &session.info;
-        if session.takes_module_types || !args.is(0, "psync") {
+        if session.handshake.takes_module_types || !args.is(0, "psync") {
             return Ok(true);
         }
         let address = self.repl().master().announced(ConnId(client.id));

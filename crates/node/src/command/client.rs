@@ -256,7 +256,7 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     match (args.len(), killed.len()) {
         // A router's client has a connection to each shard, and counts once.
-        (_, count) if cx.session.wants_marks => {
+        (_, count) if cx.session.routed.wants_marks => {
             cx.reply.array(count);
             killed.iter().for_each(|id| cx.reply.integer(*id as i64));
         }

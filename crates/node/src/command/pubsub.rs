@@ -1,7 +1,7 @@
 //! SUBSCRIBE and its kin, PUBLISH and SPUBLISH, PUBSUB.
 
 use crate::exec::replay;
-use crate::messages::pubsub::{Audience, Event, Topic};
+use crate::messages::pubsub::{Audience, Event, Topic, WORDS};
 use crate::{After, Node, NodeCtx, NodeFn, ReplyMode, Session};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, KeyFlags, at, each};
 use replication::Targets;
@@ -89,10 +89,6 @@ fn subscribe(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Result 
     cx.session.publish_state();
     Ok(After::Done)
 }
-
-/// What confirms a subscription and its end, by topic.
-pub(crate) const WORDS: [(&str, &str); 3] =
-    [("subscribe", "unsubscribe"), ("psubscribe", "punsubscribe"), ("ssubscribe", "sunsubscribe")];
 
 /// Subscriptions as a confirmation counts them: those to shard channels apart.
 fn count(session: &Session, topic: Topic) -> usize {
@@ -290,7 +286,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
             args.encoded_len() * (node.pubsub.copies(channel) + node.feeds.copies(channel))
         })?;
     }
-    if cx.in_exec || cx.session.numbering.is_some() {
+    if cx.in_exec || cx.session.routed.numbering.is_some() {
         node.before_push(cx.worker);
     }
     cx.worker.has_published = true;

@@ -168,10 +168,11 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             args: *args,
         };
         let after = feed(cx, input);
-        cx.session.lacks_table |=
+        cx.session.handshake.lacks_table |=
             args.is(1, "capa") && args.iter().any(|word| word == replay::TABLE_CAPA.as_bytes());
-        cx.session.takes_module_types |= crate::clients::older_replicas::is_announced_by(args);
-        cx.session.takes_prefix_flush |= args.is(1, "capa")
+        cx.session.handshake.takes_module_types |=
+            crate::clients::older_replicas::is_announced_by(args);
+        cx.session.handshake.takes_prefix_flush |= args.is(1, "capa")
             && args.iter().any(|word| word == replication::PREFIX_FLUSH_CAPA.as_bytes());
         if args.is(1, "backup-follower") {
             info.follower.store(args.is(2, "1"), Ordering::Relaxed);
@@ -290,7 +291,7 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let args = if may_continue { *args } else { full_sync.as_args() };
     let pending_output = !cx.reply.is_empty();
     let info = std::sync::Arc::clone(&cx.session.info);
-    if cx.session.greeted_with.is_some() {
+    if cx.session.handshake.greeted_with.is_some() {
         cx.node
             .repl()
             .master()
@@ -303,7 +304,7 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         pending_output,
     };
     let after = feed(cx, input);
-    if cx.session.lacks_table && cx.reply.bytes().starts_with(b"+CONTINUE") {
+    if cx.session.handshake.lacks_table && cx.reply.bytes().starts_with(b"+CONTINUE") {
         cx.node.replay.send_table(cx.node);
         cx.node.send_scripts();
     }

@@ -9,9 +9,10 @@ use crate::clients::info::Claim;
 use crate::exec::LOADING;
 use crate::exec::connection::HoldReason;
 use crate::exec::replay::watch::Watched;
-use crate::exec::replay::{Feed, any_stripe, feed, write_place};
+use crate::exec::replay::{any_stripe, feed, write_place};
 use crate::failover::redirect::NOT_MASTER;
 use crate::messages::pubsub::Event;
+use crate::routed::feed::Feed;
 use crate::{Mode, Next, Node, Session, Worker};
 use commands::CommandError;
 use keyspace::{Held, Keys, Obstacle, StripeMask};
@@ -97,7 +98,7 @@ impl<'a> Call<'a> {
                 Ok(self.mark(&args.tail(2)))
             }
             _ if self.node.must_authenticate(self.session) => {
-                self.session.own.is_plain |= args.is(1, "plain");
+                self.session.routed.is_plain |= args.is(1, "plain");
                 Err(CommandError::new("NOAUTH Authentication required."))
             }
             3 if args.is(1, "own") => self.own(number(2)?),
@@ -119,7 +120,7 @@ impl<'a> Call<'a> {
                 self.listen(earliest.map_or(Start::After(place), Start::Since), &recent)
             }
             3 if args.is(1, "unread") => {
-                self.session.unread_in_router = number(2)?;
+                self.session.routed.unread_bytes = number(2)?;
                 self.reply.ok();
                 Ok(Next::Continue)
             }
@@ -149,7 +150,7 @@ impl<'a> Call<'a> {
 
     /// `BATCH first answered` numbers the commands that follow. It has no reply.
     fn batch(self, first: u64, answered: u64) -> Result {
-        let numbering = self.session.numbering.as_mut().filter(|_| answered < first);
+        let numbering = self.session.routed.numbering.as_mut().filter(|_| answered < first);
         numbering.ok_or(CommandError::SYNTAX)?.begin_batch(
             &self.node.replay,
             self.node,
@@ -187,8 +188,8 @@ impl<'a> Call<'a> {
 
     /// `USE session attempt`, which has no reply. If the session cannot be used, writes are refused. Session 0 ends the numbering.
     fn attach(&mut self, id: u64, attempt: u64) {
-        let Session { info, user, numbering, .. } = &mut *self.session;
-        *numbering = self.node.replay.attach(&**info, user.name(), id, attempt);
+        let Session { info, user, routed, .. } = &mut *self.session;
+        routed.numbering = self.node.replay.attach(&**info, user.name(), id, attempt);
     }
 
     /// `ID connection` gives this connection the client ID of an earlier one, and answers whether it could.
@@ -215,7 +216,8 @@ impl<'a> Call<'a> {
 
     /// `OWN age-ms` marks the next command as the router's; see [`crate::exec::replay::own`]. A node has accepted such a command so long ago.
     fn own(self, age_ms: u64) -> Result {
-        self.session.own.next = Some(MonoMs(self.worker.now.mono().0.saturating_sub(age_ms)));
+        self.session.routed.own_command =
+            Some(MonoMs(self.worker.now.mono().0.saturating_sub(age_ms)));
         self.reply.ok();
         Ok(Next::Continue)
     }
@@ -231,17 +233,17 @@ impl<'a> Call<'a> {
 
     /// `MARK WATCH key...` is the client's WATCH. In sync mode it answers a mark for each key. `MARK CLIENT KILL ...` answers the clients' IDs.
     fn mark(self, watch: &Args<'_>) -> Next {
-        self.session.wants_marks = true;
+        self.session.routed.wants_marks = true;
         let next = self.node.handle(self.worker, self.session, watch, self.reply);
-        self.session.wants_marks = false;
+        self.session.routed.wants_marks = false;
         next
     }
 
     /// `CHECK FUNCTION ...` changes nothing. It answers the error of a single server if the change is already there, and else OK.
     fn check(self, change: &Args<'_>) -> Next {
-        self.session.own.is_check = true;
+        self.session.routed.is_check = true;
         let next = self.node.handle(self.worker, self.session, change, self.reply);
-        self.session.own.is_check = false;
+        self.session.routed.is_check = false;
         next
     }
 
@@ -384,7 +386,7 @@ impl<'a> Call<'a> {
             let encode = |message: replay::Message<'_>, time| {
                 let (event, mut frames) = (Event::from(message), Reply::new(call.session.protocol));
                 match node.shard_group.is_on() {
-                    true => call.session.feed.encode(&event, time, &mut frames),
+                    true => call.session.routed.feed.encode(&event, time, &mut frames),
                     false => {
                         let had_begun =
                             |topic, name: &[u8]| recent.since(topic, name) <= Some(time);
@@ -411,7 +413,7 @@ impl<'a> Call<'a> {
     /// `PLAIN` ends the numbering of commands and messages, after the numbered messages that are on their way. It also ends the
     /// trust in the connection's own commands.
     fn plain(mut self) -> Result {
-        self.session.own.is_plain = true;
+        self.session.routed.is_plain = true;
         self.attach(0, 0);
         self.node.replay.stop_listening(&*self.session.info);
         crate::command::pubsub::take_pushes(self.node, self.session);

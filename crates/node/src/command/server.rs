@@ -450,7 +450,7 @@ impl Node {
         if session.info.is_router.load(Ordering::Relaxed) {
             self.replay.note_closed(&*session.info);
         }
-        if std::mem::take(&mut session.counts_for_router) {
+        if std::mem::take(&mut session.routed.counts_for_router) {
             self.replay.routers.leave(session.info.router_id);
         }
         self.forget_older(&session.info);

@@ -77,7 +77,7 @@ fn watch(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     let (db, names) = (cx.session.db, args.tail(1));
     add_watches(cx.node, cx.worker, cx.session, cx.keys, names.iter().map(|key| (db, key)))?;
-    match cx.session.wants_marks {
+    match cx.session.routed.wants_marks {
         true => crate::exec::replay::mark_watched(cx, &names)?,
         false => cx.reply.ok(),
     }

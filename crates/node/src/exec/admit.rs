@@ -69,7 +69,7 @@ impl Node {
         if let Some(error) = self.refuse_router(&session.info, flags) {
             return Admission::Refuse(error);
         }
-        if let Some(error) = crate::exec::replay::refusal(session, flags) {
+        if let Some(error) = session.routed.refusal(flags) {
             return Admission::Refuse(error);
         }
         if let Some(error) = self.send_to_master(&session.info, flags) {

@@ -254,7 +254,7 @@ impl Node {
             protocol: client.protocol,
             user: user_of(client),
             what,
-            slip: client.numbering.as_ref().map(|numbering| numbering.slip()),
+            slip: client.routed.numbering.as_ref().map(|numbering| numbering.slip()),
             claim: Claim::default(),
         });
         let on = match blocked.what {

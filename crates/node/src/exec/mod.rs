@@ -137,15 +137,7 @@ impl Node {
             }),
         };
         self.after_unlock(worker, &mut Own { id: session.info.id, after: &mut session.after });
-        if let Some(numbering) = &mut session.numbering
-            && let Some(ending) = replay::ending(next)
-        {
-            match reply.is_shared() {
-                // It is too large to keep.
-                true => numbering.count(::replay::Ending::Other, b"$", false),
-                false => numbering.count(ending, reply.since(mark), session.multi.is_some()),
-            }
-        }
+        session.routed.count(replay::ending(next), reply, mark, session.multi.is_some());
 
         if let Some(asked) = asked
             && next == Next::Continue
@@ -161,7 +153,7 @@ impl Node {
             session.info.held.store(!is_put_off, Relaxed);
             return next;
         }
-        (session.flush_slot, session.own.next) = (0, None);
+        (session.flush_slot, session.routed.own_command) = (0, None);
         if session.asking && session.multi.is_none() {
             // It counts for one command. Source: redis 7.0 `networking.c:resetClient`.
             session.asking = prepared.command.is_some_and(|command| command.spec.name == "asking");

@@ -13,13 +13,13 @@ pub(crate) use ::replay::{
     Arrivals, MULTI, Numbering, Slip, TABLE_CAPA, is_record, plain_write, wrap,
 };
 
-pub(crate) use feed::{Feed, check_permission as check_subscription, forget as forget_feed};
+pub(crate) use feed::{check_permission as check_subscription, forget as forget_feed};
 pub(crate) use watch::mark as mark_watched;
 
 use crate::command::pubsub::HELLO_CHANNEL;
 use crate::{CommandEntry, Next, Node, Session, Worker};
 use ::replay::{Ending, is_refusal};
-use commands::{CommandError, Flags};
+use commands::Flags;
 use keyspace::Held;
 use resp::{Args, Reply, ReplyMark};
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,22 +32,10 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    fn begin(worker: &mut Worker, permit: ::replay::Permit) -> Write {
+    pub fn begin(worker: &mut Worker, permit: ::replay::Permit) -> Write {
         worker.has_published = false;
         Write { permit, dirty: worker.stats.dirty.load(Relaxed) }
     }
-}
-
-/// The error for a command that must not overtake a refused one.
-#[inline]
-pub(crate) fn refusal(session: &Session, flags: Flags) -> Option<CommandError> {
-    let ordered = Flags::WRITE | Flags::READONLY | Flags::MAY_REPLICATE | Flags::ADMIN;
-    session
-        .numbering
-        .as_ref()?
-        .refusal()
-        .filter(|_| flags.intersects(ordered))
-        .map(CommandError::new)
 }
 
 /// How a command has ended; `None` if it runs again.
@@ -58,29 +46,6 @@ pub(crate) fn ending(next: Next) -> Option<Ending> {
         Next::Blocked => Some(Ending::Blocked),
         _ => Some(Ending::Other),
     }
-}
-
-/// Lets a connection's command run. Its stripes are held.
-#[inline]
-pub(crate) fn permit(
-    replay: &Replay,
-    worker: &mut Worker,
-    session: &mut Session,
-    is_write: impl FnOnce() -> bool,
-) -> Result<Option<Write>, CommandError> {
-    let Some(numbering) = session.numbering.as_mut().filter(|_| is_write()) else {
-        return Ok(None);
-    };
-    Ok(Some(Write::begin(worker, replay.permit(numbering).map_err(CommandError::new)?)))
-}
-
-/// The same for a write that was blocked.
-pub(crate) fn permit_slip(
-    replay: &Replay,
-    worker: &mut Worker,
-    slip: Slip,
-) -> Result<Write, CommandError> {
-    Ok(Write::begin(worker, replay.permit_slip(slip).map_err(CommandError::new)?))
 }
 
 /// The write has run. If it has had an effect, its reply goes into the worker's record, which must be appended next.

@@ -49,7 +49,8 @@ pub(super) enum Stop {
 
 impl Request {
     #[inline]
-    fn new(worker: &Worker, reply: &Reply, permit: Option<replay::Write>) -> Request {
+    fn new(worker: &mut Worker, reply: &Reply, permit: Option<::replay::Permit>) -> Request {
+        let permit = permit.map(|permit| replay::Write::begin(worker, permit));
         Request { permit, mark: reply.mark(), written_before: worker.needs.write }
     }
 
@@ -94,8 +95,7 @@ impl Request {
             return Err(Stop::Aborted);
         }
         let is_write = || any_command(command, args, queue, |it, args| replay::may_write(it, args));
-        let permit =
-            replay::permit(&node.replay, worker, session, is_write).map_err(Stop::Refuse)?;
+        let permit = session.routed.permit(&node.replay, is_write).map_err(Stop::Refuse)?;
         Ok(Request::new(worker, reply, permit))
     }
 
@@ -113,8 +113,10 @@ impl Request {
             return Err(error);
         }
         let slip = blocked.slip.filter(|_| replay::may_write(command, args));
-        let permit =
-            slip.map(|slip| replay::permit_slip(&node.replay, worker, slip)).transpose()?;
+        let permit = slip
+            .map(|slip| node.replay.permit_slip(slip))
+            .transpose()
+            .map_err(CommandError::new)?;
         Ok(Request::new(worker, reply, permit))
     }
 
@@ -132,7 +134,7 @@ impl Request {
     ) {
         let before = self.written_before;
         if !session.caller.is_replay() {
-            let (numbering, args) = (session.numbering.as_deref_mut(), alone.map(|it| it.1));
+            let (numbering, args) = (session.routed.numbering.as_deref_mut(), alone.map(|it| it.1));
             if let Some(position) = self.append(node, worker, numbering, args, reply) {
                 session.last_write = position;
             }

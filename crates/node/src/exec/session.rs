@@ -6,6 +6,7 @@ use crate::exec::connection::State;
 use crate::exec::registry::CommandRef;
 use crate::messages::pubsub::Topic;
 use crate::messages::tracking::Track;
+use crate::routed::session::RoutedSession;
 use keyspace::WatchFlag;
 use replication::Position;
 use resp::{OwnedArgs, Protocol};
@@ -78,6 +79,19 @@ pub enum ReplyMode {
     Skip,
 }
 
+/// What a replica's REPLCONF commands have settled.
+#[derive(Default)]
+pub(crate) struct Handshake {
+    /// It has asked for the table of routers' sessions.
+    pub lacks_table: bool,
+    /// It can take JSON documents and Bloom filters.
+    pub takes_module_types: bool,
+    /// It has announced [`replication::PREFIX_FLUSH_CAPA`].
+    pub takes_prefix_flush: bool,
+    /// The stamp of the group's settings that it was sent.
+    pub greeted_with: Option<settings::Stamp>,
+}
+
 /// Who sends a session's commands. Only a client's commands are checked for rights, limits, the role and the slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
@@ -128,10 +142,8 @@ pub struct Session {
     pub patterns: BTreeSet<Vec<u8>>,
     /// Shard channels subscribed to.
     pub shards: BTreeSet<Vec<u8>>,
-    /// Subscriptions of `ROUTER EVENTS`.
-    pub(crate) events: BTreeSet<(Topic, Vec<u8>)>,
-    /// The subscriptions of `ROUTER FEED`.
-    pub(crate) feed: crate::exec::replay::Feed,
+    /// Empty unless it is a router's connection.
+    pub routed: RoutedSession,
     /// The slot at which the running FLUSHDB goes on; 0 if none is unfinished.
     pub(crate) flush_slot: u16,
     /// Bytes of all names subscribed to.
@@ -172,36 +184,16 @@ pub struct Session {
     pub(crate) was_monitored: bool,
     /// What the first half of a long SORT has left.
     pub(crate) half_sorted: Option<Box<crate::exec::HalfSorted>>,
-    /// Present while a router numbers its commands.
-    pub(crate) numbering: Option<Box<crate::exec::replay::Numbering>>,
-    /// Bytes of its output that wait in a router, as of the last `ROUTER UNREAD`. They count against its output limit.
-    pub unread_in_router: u64,
-    /// The running WATCH or CLIENT KILL came after `ROUTER MARK`.
-    pub(crate) wants_marks: bool,
-    /// It keeps its router on the roster.
-    pub(crate) counts_for_router: bool,
-    /// What `ROUTER OWN` has said of the next command.
-    pub(crate) own: crate::exec::replay::own::Own,
-    /// It is a replica that has asked for the table of routers' sessions.
-    pub(crate) lacks_table: bool,
-    /// As a replica, it can take JSON documents and Bloom filters.
-    pub(crate) takes_module_types: bool,
-    /// It has announced [`replication::PREFIX_FLUSH_CAPA`].
-    pub(crate) takes_prefix_flush: bool,
+    /// What it has announced as a replica.
+    pub(crate) handshake: Handshake,
     /// The password of a login that [`crate::Node::confirm_login`] has yet to check; empty before any login.
     pub(crate) early_password: Option<Box<[u8]>>,
-    /// The stamp of the group's settings that it was sent as a replica.
-    pub(crate) greeted_with: Option<crate::command::group_settings::Stamp>,
 }
 
 impl Session {
     /// Whether it waits for messages, itself or for a router's client.
     pub fn listens(&self) -> bool {
-        self.subscriptions() > 0 || self.listens_for_router()
-    }
-
-    pub(crate) fn listens_for_router(&self) -> bool {
-        !self.events.is_empty() || !self.feed.is_empty()
+        self.subscriptions() > 0 || self.routed.listens()
     }
 
     /// Who sent CLIENT KILL may have its answer already: nothing more is run, but for the second half of a MIGRATE.
@@ -262,8 +254,7 @@ impl Session {
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             shards: BTreeSet::new(),
-            events: BTreeSet::new(),
-            feed: Default::default(),
+            routed: RoutedSession::default(),
             flush_slot: 0,
             topic_bytes: 0,
             held_bytes: 0,
@@ -284,16 +275,8 @@ impl Session {
             arrived: None,
             was_monitored: false,
             half_sorted: None,
-            numbering: None,
-            unread_in_router: 0,
-            wants_marks: false,
-            counts_for_router: false,
-            own: Default::default(),
-            lacks_table: false,
-            takes_module_types: false,
-            takes_prefix_flush: false,
+            handshake: Handshake::default(),
             early_password: Some(Box::default()),
-            greeted_with: None,
         }
     }
 

@@ -50,7 +50,7 @@ fn touches(node: &Node, session: &Session, command: CommandRef, args: &Args<'_>)
 
 /// Whether a router's command reads no key, but only a serving master can answer it in a way that holds after a failover.
 fn is_about_shared_state(session: &Session, command: CommandRef) -> bool {
-    session.wants_marks
+    session.routed.wants_marks
         || (matches!(command.spec.name, "script|load" | "script|flush" | "script|exists")
             && session.info.is_router.load(std::sync::atomic::Ordering::Relaxed))
 }
@@ -218,7 +218,7 @@ impl Node {
         }
         match touches(self, session, command, args) {
             Touches::Nothing => return,
-            Touches::Reads if reads_own_keys(command, args) || session.wants_marks => {
+            Touches::Reads if reads_own_keys(command, args) || session.routed.wants_marks => {
                 worker.needs.copies = worker.needs.copies.max(gate.for_key_read());
             }
             Touches::Reads => worker.needs.copies = worker.needs.copies.max(gate.for_read()),

@@ -14,6 +14,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use structures::hash::BytesHasher;
 
+/// What confirms a subscription and its end, by topic.
+pub(crate) const WORDS: [(&str, &str); 3] =
+    [("subscribe", "unsubscribe"), ("psubscribe", "punsubscribe"), ("ssubscribe", "sunsubscribe")];
+
 type Listeners = BTreeMap<u64, Arc<ClientInfo>>;
 type Table = HashMap<Vec<u8>, Listeners, BytesHasher>;
 

@@ -327,7 +327,11 @@ impl Conn {
         let Some(limit) = self.limit(config) else { return false };
         // A waiting connection cannot hear that the router's share has shrunk.
         let waiting = waiting
-            + if self.session.blocked_on().is_none() { self.session.unread_in_router } else { 0 };
+            + if self.session.blocked_on().is_none() {
+                self.session.routed.unread_bytes
+            } else {
+                0
+            };
         if limit.hard_bytes > 0 && waiting > limit.hard_bytes {
             return true;
         }

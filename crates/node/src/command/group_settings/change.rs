@@ -232,7 +232,8 @@ pub(super) fn forward(
     let node = cx.node;
     let (master, master_id) = if node.cluster.is_on() {
         // Two nodes that take each other for the root's master must not pass a change back and forth.
-        let Some(root) = shards::root_master(node).filter(|_| cx.session.greeted_with.is_none())
+        let Some(root) =
+            shards::root_master(node).filter(|_| cx.session.handshake.greeted_with.is_none())
         else {
             undo.run(node);
             return Err(CommandError::new(

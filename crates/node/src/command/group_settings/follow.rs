@@ -17,7 +17,7 @@ pub(super) fn may_read_image(cx: &NodeCtx<'_, '_>) -> Result<(), CommandError> {
 /// `REPLCONF group-settings 1`
 pub(crate) fn greet(cx: &mut NodeCtx<'_, '_>, image: &Image) -> Result<After, CommandError> {
     may_read_image(cx)?;
-    cx.session.greeted_with = Some(image.stamp);
+    cx.session.handshake.greeted_with = Some(image.stamp);
     cx.reply.simple(&String::from_utf8_lossy(&image.to_line()));
     Ok(After::Done)
 }
@@ -29,7 +29,7 @@ fn parse(text: &[u8]) -> Result<Image, String> {
 impl Node {
     /// A master without replicas may log nothing, so a change between handshake and PSYNC could be missed. All stripes are held.
     pub(crate) fn check_greeting(&self, session: &Session) -> Result<(), CommandError> {
-        match session.greeted_with {
+        match session.handshake.greeted_with {
             Some(stamp) if stamp != self.group_settings.stamp() => Err(CommandError::new(
                 "LOADING The group's settings have changed during the handshake",
             )),

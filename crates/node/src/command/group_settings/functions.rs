@@ -45,7 +45,7 @@ pub(crate) fn change_functions(
     let is_shared = node.group_settings.is_on()
         && node.cluster.is_on()
         && cx.session.info.kind() != ClientKind::Master;
-    if cx.session.own.is_check {
+    if cx.session.routed.is_check {
         let image = is_shared.then(|| begin(cx)).transpose()?;
         return match image.filter(|it| answer_repetition(it, args, &mut Reply::default())) {
             Some(image) if shards::lacks_functions(node, &image) => Err(WAITING),

@@ -32,7 +32,7 @@ pub(crate) struct PrefixFlushes(AtomicU64);
 impl Node {
     /// Notes a reader that attaches with this SYNC or PSYNC. False if it must get a full sync.
     pub(crate) fn admit_to_flushes(&self, session: &Session, args: &Args<'_>) -> bool {
-        if session.takes_prefix_flush {
+        if session.handshake.takes_prefix_flush {
             return true;
         }
         session.info.databases.needs_flushed_names.store(true, Relaxed);

@@ -85,7 +85,7 @@ fn begin_wait(node: &Node, now: MonoMs) -> bool {
 pub(crate) fn note_arrival(node: &Node, session: &mut Session) {
     let is_counted = session.info.is_router.load(Relaxed) && !node.must_authenticate(session);
     if is_counted
-        && !std::mem::replace(&mut session.counts_for_router, true)
+        && !std::mem::replace(&mut session.routed.counts_for_router, true)
         && node.replay.routers.arrive(session.info.router_id)
     {
         node.replay.log_routers(node, node.router_id());

@@ -1,69 +1,16 @@
-//! The subscriptions by which a router follows a shard's ring for one client.
+//! `ROUTER FEED` and `ROUTER MISSED`, by which a router follows a shard's ring for one client.
 //!
 //! The client's own subscription lives on one master, which confirms and lists it, and passes on only messages that no shard has logged.
 //! The router repeats it on every master as a *feed*, which carries that shard's logged messages and leaves the connection in its ordinary mode.
 
-use crate::command::pubsub::WORDS;
 use crate::exec::session::NAME_BYTES;
-use crate::messages::pubsub::{Event, Topic};
+use crate::messages::pubsub::{Topic, WORDS};
+use crate::routed::feed::TOPICS;
 use crate::{Node, Session, Worker};
 use commands::CommandError;
 use resp::{Args, Reply};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use stdx::MonoMs;
-
-const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
-
-/// For each topic, the names, and the time before which the client had not subscribed to them.
-#[derive(Debug, Default)]
-pub(crate) struct Feed([BTreeMap<Vec<u8>, MonoMs>; 3]);
-
-impl Feed {
-    /// Reads triples of a time, a command that subscribes, and a name.
-    pub fn parse(args: &Args<'_>) -> Result<Feed, CommandError> {
-        let mut feed = Feed::default();
-        for at in (0..args.len()).step_by(3) {
-            let name = args.get(at + 2).ok_or(CommandError::SYNTAX)?;
-            let topic =
-                WORDS.iter().position(|it| args.is(at + 1, it.0)).ok_or(CommandError::SYNTAX)?;
-            let since = stdx::parse_u64(args.at(at)).ok_or(CommandError::NOT_INTEGER)?;
-            feed.0[topic].insert(name.to_vec(), MonoMs(since));
-        }
-        Ok(feed)
-    }
-
-    pub fn since(&self, topic: Topic, name: &[u8]) -> Option<MonoMs> {
-        self.0[topic as usize].get(name).copied()
-    }
-
-    pub fn earliest(&self) -> Option<MonoMs> {
-        self.0.iter().flat_map(BTreeMap::values).min().copied()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.iter().all(BTreeMap::is_empty)
-    }
-
-    pub fn names(&self) -> impl Iterator<Item = (Topic, &Vec<u8>)> {
-        TOPICS
-            .into_iter()
-            .zip(&self.0)
-            .flat_map(|(topic, names)| names.keys().map(move |name| (topic, name)))
-    }
-
-    /// Writes a missed message once for each subscription that was in place at its `time`.
-    pub fn encode(&self, event: &Event<'_>, time: MonoMs, reply: &mut Reply) {
-        let topic = if event.shard { Topic::Shard } else { Topic::Channel };
-        if self.0[topic as usize].get(event.channel).is_some_and(|since| *since <= time) {
-            event.encode(None, reply);
-        }
-        for (pattern, since) in self.0[Topic::Pattern as usize].iter().filter(|_| !event.shard) {
-            if *since <= time && stdx::glob_match(pattern, event.channel, false) {
-                event.encode(Some(pattern), reply);
-            }
-        }
-    }
-}
 
 /// Logs nothing, because the client's own command gets the entry in ACL LOG.
 pub(crate) fn check_permission(
@@ -123,16 +70,16 @@ pub(crate) fn change(
         check_permission(node, session, args)?;
     }
     for (topic, name) in removed.into_iter().cycle().zip(args.tail(1).iter()) {
-        if session.feed.0[topic as usize].remove(name).is_some() {
+        if session.routed.feed.0[topic as usize].remove(name).is_some() {
             node.feeds.unsubscribe(topic, name, session.id());
             session.topic_bytes -= name.len() + NAME_BYTES;
         }
     }
     // Before the position, so that every later barrier is pushed.
-    session.info.databases.set_listening(added.is_some() || session.listens_for_router());
+    session.info.databases.set_listening(added.is_some() || session.routed.listens());
     super::tell_position(node, worker, session);
     for (topic, name) in added.into_iter().cycle().zip(args.tail(1).iter()) {
-        if session.feed.0[topic as usize].insert(name.to_vec(), since).is_none() {
+        if session.routed.feed.0[topic as usize].insert(name.to_vec(), since).is_none() {
             node.feeds.subscribe(topic, name, &session.info);
             session.topic_bytes += name.len() + NAME_BYTES;
         }
@@ -145,7 +92,7 @@ pub(crate) fn change(
 
 /// The connection has ended.
 pub(crate) fn forget(node: &Node, session: &mut Session) {
-    for (topic, name) in std::mem::take(&mut session.feed).names() {
+    for (topic, name) in std::mem::take(&mut session.routed.feed).names() {
         node.feeds.unsubscribe(topic, name, session.id());
     }
 }

@@ -10,7 +10,6 @@
 //! 3. That trust does not bring back a script that the router knows only from before a SCRIPT FLUSH.
 
 use crate::{CommandRef, Node, Session};
-use stdx::MonoMs;
 
 /// None of these changes data, and their replies stay in the router.
 const ALLOWED: [&str; 14] = [
@@ -30,17 +29,6 @@ const ALLOWED: [&str; 14] = [
     "xrevrange",
 ];
 
-/// A connection's state.
-#[derive(Default)]
-pub(crate) struct Own {
-    /// Present if the next command is the router's. That command rests on what a node has accepted at this time.
-    pub next: Option<MonoMs>,
-    /// The connection is or was a tunnel.
-    pub is_plain: bool,
-    /// The present change of functions is only checked.
-    pub is_check: bool,
-}
-
 /// What becomes of a command that the connection's user may not run.
 pub(crate) enum Excuse {
     /// It is the client's.
@@ -54,13 +42,14 @@ pub(crate) enum Excuse {
 pub(crate) fn is_trusted(session: &Session) -> bool {
     session.info.is_vouched_for
         && session.info.router_id != replay::UNNAMED
-        && !session.own.is_plain
+        && !session.routed.is_plain
 }
 
 #[cold]
 pub(crate) fn excuse(node: &Node, session: &Session, command: CommandRef) -> Excuse {
     let name = command.spec.name;
-    match session.own.next.filter(|_| ALLOWED.contains(&name) && session.multi.is_none()) {
+    match session.routed.own_command.filter(|_| ALLOWED.contains(&name) && session.multi.is_none())
+    {
         None => Excuse::None,
         Some(seen) if name == "script|load" && node.scripts.flushed_at() >= Some(seen) => {
             Excuse::Unlogged

@@ -378,7 +378,7 @@ fn run(
     }
     // A router sends a refused command again, so the error of a script that has run must not look like a refusal.
     let is_read_by_router = cx.session.info.is_router.load(Ordering::Relaxed)
-        && !(cx.in_exec || cx.session.own.is_plain || may_be_resent);
+        && !(cx.in_exec || cx.session.routed.is_plain || may_be_resent);
     let escape = |text: &[u8]| ::replay::escape_script_error(text).filter(|_| is_read_by_router);
     match result {
         Ok(()) => {
