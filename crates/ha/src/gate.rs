@@ -13,7 +13,7 @@ impl Ha<'_> {
         }
         if self.in_sync().resolve(&mut needs.copies, &self.log, || self.plane.mono_us()) {
             self.plane.note(Change::LogGrew);
-            self.wake_gated_workers();
+            self.plane.wake_gated_workers();
         }
         is_durable && self.in_sync().releases(needs.copies)
     }
@@ -21,14 +21,7 @@ impl Ha<'_> {
     /// Moves the watermark of sync mode after an acknowledgement or an fsync.
     pub fn advance_in_sync(&self) {
         if self.in_sync().is_on() && self.in_sync().advance(&self.log, || self.plane.mono_us()) {
-            self.wake_gated_workers();
-        }
-    }
-
-    /// Makes the workers with gated output check it again.
-    pub fn wake_gated_workers(&self) {
-        for worker in self.commit.take_workers() {
-            self.plane.wake_worker(worker);
+            self.plane.wake_gated_workers();
         }
     }
 }

@@ -39,8 +39,8 @@ pub trait DataPlane {
 
     /// Does something to the clients.
     fn order_clients(&self, order: ClientOrder);
-    /// Makes a worker check its gated output again.
-    fn wake_worker(&self, worker: usize);
+    /// Makes the workers with gated output check it again.
+    fn wake_gated_workers(&self);
     /// Passes something to the worker that owns a replica's connection.
     fn send_to_replica(&self, conn: ConnId, what: ToReplica);
     /// Whether a connection is still open.

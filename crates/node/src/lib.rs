@@ -23,8 +23,9 @@ mod routed;
 
 mod slots;
 
-// Flows, which join the parts.
+// The flows, which join the parts, and the node itself.
 pub mod command;
+mod data_host;
 mod exec;
 mod failover;
 mod node;
@@ -36,25 +37,28 @@ mod testkit;
 mod tests;
 
 pub use access::{Access, ProofScope, UserCell, check_user_lines, check_users};
-pub use base::host::{
-    ControlHost, DataHost, DebugHost, Host, MemoryFacts, PeerHost, ProcessFacts, ShutdownHow,
-    StateHost, StorageHost,
-};
+pub use base::host::{ControlHost, Host, MemoryFacts, Now, ProcessFacts, ShutdownHow};
 pub use base::hot_keys::HotKeys;
+pub use base::key_transfer::{Answer, Broken, Delivery, Parcel};
+pub(crate) use base::lock;
 pub use base::mailbox::{Mailbox, Message};
+pub use base::memory_limits::{MemoryBudget, MemoryLimit};
 pub use base::settings::Settings;
+pub use base::shutdown::Shutdown;
 pub use base::slowlog::{CommandLog, LatencyMonitor, LogEntry, LogKind, ShortArgs};
-pub use base::stats::{CommandStat, Stats, WorkerStats};
+pub use base::stats::{CommandLatency, CommandStat, Stats, WorkerStats};
+pub use base::{Base, NodeOptions};
 pub use clients::info::{ClientInfo, ClientKind, ClientNames, Clients};
 pub use clients::reserved::TOO_MANY_CLIENTS;
 pub use command::group_settings;
-pub use command::health::{CommandLatency, InfoAccess};
+pub use command::health::InfoAccess;
 pub use command::pubsub::leave_shard;
 pub use command::queue_watch::{QueueReport, QueueState};
 pub use command::status::Status;
+pub use data_host::{DataHost, DebugHost, PeerHost, StateHost, StorageHost};
 pub use exec::Next;
 pub use exec::block::{Blocked, Blocking};
-pub use exec::key_migration::{Answer, Arrived, Broken, Delivery, Migrations, Parcel};
+pub use exec::key_migration::{Arrived, Migrations};
 pub use exec::prepare::Prepared;
 pub use exec::registry::{
     CommandEntry, CommandRef, Registry, Rename, Run, is_command, registry, rename_commands,
@@ -62,20 +66,19 @@ pub use exec::registry::{
 pub use exec::script::{Fate, Functions, RestorePolicy, Running, Script, ScriptMemory, Scripts};
 pub use exec::sentinel_mode::SentinelMode;
 pub use exec::session::{Multi, ReplyMode, Session, Watch};
-pub use exec::worker::{Mode, Now, Worker};
+pub use exec::worker::{Mode, Worker};
 pub use exec::{connection, replay};
 pub use failover::forward::Forwarded;
-pub use failover::shutdown::Shutdown;
 pub use ha::{
     CallOutcome, Callee, DataFile, PauseFor, ReplicaTask, ReplicationHost, Status as HaStatus,
     SyncDisk, SyncDriver, SyncFile, SyncStatus, SyncStore, Transfer, master_options,
     replica_options,
 };
 pub use memory::client_buffers::size_class;
-pub use memory::{Buffer, DefragStats, MemoryBudget, MemoryLimit};
+pub use memory::{Buffer, DefragStats};
 pub use messages::pubsub::{PubSub, Topic};
 pub use messages::tracking::{Track, Tracking, TrackingCounts};
-pub use node::{Node, NodeOptions};
+pub use node::Node;
 pub use slots::cluster::{BUS_OFFSET, ClusterSide, bus_port, cluster_options};
 pub use slots::export::{Export, Exports};
 pub use slots::move_status::{SlotMove, SlotMoves};
@@ -92,7 +95,6 @@ pub use writers::read_notes::ReadNotes;
 
 use commands::CommandError;
 use resp::{Args, Reply};
-use std::sync::{Mutex, MutexGuard};
 
 /// What a command of the node itself works with.
 pub struct NodeCtx<'a, 'k> {
@@ -129,8 +131,3 @@ pub enum After {
 
 /// A function of the node's own commands.
 pub type NodeFn = fn(&mut NodeCtx<'_, '_>, &Args<'_>) -> Result<After, CommandError>;
-
-/// Takes a lock. A thread that panicked while it held one has aborted the process.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}

@@ -19,120 +19,28 @@ use std::sync::{Arc, Mutex};
 use stdx::{MonoMs, Prng};
 use structures::Entry;
 
-/// The wall clock at which every kit starts, Unix seconds.
-pub const START: i64 = 1_700_000_000;
+pub use crate::base::testkit::START;
+use crate::base::testkit::{FakeHost, Notes, install_replication, options};
 
-/// What the fake program around the node knows and was asked for.
-#[derive(Default)]
-pub struct Notes {
-    /// Both clocks.
-    pub now: Now,
-    /// What it says of its memory.
-    pub memory: MemoryFacts,
-    /// Resident bytes beyond those in use.
-    pub fragmentation: u64,
-    /// Calls, in order.
-    pub calls: Vec<String>,
-    /// The text of the configuration file.
-    pub config_file: String,
-    /// ACL files by path.
-    pub acl_files: BTreeMap<String, Vec<u8>>,
-    /// The file of `group-settings`, and why it cannot be written.
-    pub group_settings: Vec<u8>,
-    pub disk_error: Option<String>,
-    /// What other servers were to be sent, with the ticket of who waits for it.
-    pub parcels: Vec<(Option<u64>, Parcel)>,
-    /// Copies of slots for which snapshots were asked.
-    pub exports: Vec<Arc<Export>>,
-}
+struct FakeDataHost(FakeHost, Arc<Mutex<Vec<Arc<Export>>>>);
 
-struct FakeHost(Arc<Mutex<Notes>>);
-
-impl FakeHost {
-    fn note(&self, call: String) {
-        lock(&self.0).calls.push(call);
-    }
-}
-
-impl Host for FakeHost {
-    fn now(&self) -> Now {
-        lock(&self.0).now
-    }
-    fn mono_us(&self) -> u64 {
-        self.now().mono_us
-    }
-    fn log(&self, level: u8, line: &str) {
-        self.note(format!("log {level} {line}"));
-    }
-    fn random_hex(&self, digits: usize) -> String {
-        "0123456789abcdef".chars().cycle().take(digits).collect()
-    }
-    fn gateways(&self) -> Vec<std::net::IpAddr> {
-        Vec::new()
-    }
-    fn facts(&self) -> &ProcessFacts {
-        static FACTS: std::sync::LazyLock<ProcessFacts> =
-            std::sync::LazyLock::new(|| ProcessFacts {
-                pid: 4711,
-                os: "Linux 6.1 x86_64".into(),
-                executable: "/usr/bin/redoubt".into(),
-                config_file: String::new(),
-                supervised: "no",
-            });
-        &FACTS
-    }
-    fn cpu_seconds(&self, thread: bool) -> (f64, f64) {
-        if thread { (0.5, 0.25) } else { (1.5, 2.25) }
-    }
-    fn memory(&self) -> MemoryFacts {
-        lock(&self.0).memory.clone()
-    }
-    fn used_memory(&self) -> u64 {
-        self.memory().used_memory
-    }
-    fn resident_memory(&self) -> u64 {
-        self.used_memory() + lock(&self.0).fragmentation
-    }
-    fn purge_memory(&self) {
-        self.note("purge".into());
-    }
-    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String> {
-        let files = &lock(&self.0).acl_files;
-        files.get(&*path.to_str()).cloned().ok_or_else(|| "No such file or directory".into())
-    }
-    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String> {
-        lock(&self.0).acl_files.insert(path.to_string(), text.to_vec());
-        Ok(())
-    }
-}
-
-impl ControlHost for FakeHost {
-    fn shutdown(&self, how: ShutdownHow) {
-        self.note(format!("shutdown {how:?}"));
-    }
-    fn config_changed(&self, _: &Config, _: &Config, name: &str) -> Result<(), String> {
-        self.note(format!("config {name}"));
-        Ok(())
-    }
-}
-
-impl StorageHost for FakeHost {
+impl StorageHost for FakeDataHost {
     fn save(&self) -> Result<(), String> {
-        self.note("save".into());
+        self.0.note("save".into());
         Ok(())
     }
     fn save_without_keys(&self) {
-        self.note("save without keys".into());
+        self.0.note("save without keys".into());
     }
     fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String> {
-        self.note(format!("bgsave schedule={schedule}"));
+        self.0.note(format!("bgsave schedule={schedule}"));
         Ok(crate::Bgsave::Started)
     }
     fn begin_digest(&self, round: u64) {
-        self.note(format!("digest {round}"));
+        self.0.note(format!("digest {round}"));
     }
     fn bgrewriteaof(&self, _: bool) -> Result<&'static str, String> {
-        self.note("bgrewriteaof".into());
+        self.0.note("bgrewriteaof".into());
         Ok("Background append only file rewriting started")
     }
     fn wake_file(&self) {}
@@ -140,74 +48,66 @@ impl StorageHost for FakeHost {
     fn free(&self, _: Vec<Entry>, _: Vec<DbStripe>) {}
 }
 
-impl StateHost for FakeHost {
+impl StateHost for FakeDataHost {
     fn read_config_file(&self) -> Result<Vec<u8>, String> {
-        Ok(lock(&self.0).config_file.clone().into_bytes())
+        Ok(lock(&self.0.0).config_file.clone().into_bytes())
     }
     fn write_config_file(&self, text: &[u8]) -> Result<(), String> {
-        lock(&self.0).config_file = String::from_utf8_lossy(text).into_owned();
+        lock(&self.0.0).config_file = String::from_utf8_lossy(text).into_owned();
         Ok(())
     }
     fn absolute(&self, dir: &Text) -> Result<Text, String> {
         Ok(dir.clone())
     }
     fn role_changed(&self, is_replica: bool) {
-        self.note(format!("role is_replica={is_replica}"));
+        self.0.note(format!("role is_replica={is_replica}"));
     }
     fn save_role(&self) {}
     fn save_group_settings(&self, text: &[u8]) -> Result<(), String> {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.0.0);
         state.disk_error.clone().map_or(Ok(()), Err)?;
         state.group_settings = text.to_vec();
         Ok(())
     }
 }
 
-impl PeerHost for FakeHost {
+impl PeerHost for FakeDataHost {
     fn forward_change(&self, _: crate::command::group_settings::Forward) {
-        self.note("forward".into());
+        self.0.note("forward".into());
     }
     fn send_keys(&self, parcel: Parcel, _: usize, ticket: u64) {
-        lock(&self.0).parcels.push((Some(ticket), parcel));
+        lock(&self.0.0).parcels.push((Some(ticket), parcel));
     }
     fn send_keys_and_wait(&self, parcel: Parcel) -> Delivery {
         let answers = vec![Answer::Taken; parcel.commands.len()];
-        lock(&self.0).parcels.push((None, parcel));
+        lock(&self.0.0).parcels.push((None, parcel));
         Delivery { answers, broken: None }
     }
     fn export_slots(&self, export: Arc<Export>) {
-        lock(&self.0).exports.push(export);
+        lock(&self.1).push(export);
     }
     fn announce_address(&self) {}
 }
 
-impl DebugHost for FakeHost {
+impl DebugHost for FakeDataHost {
     fn reload(&self, save: bool, flush: bool) -> Result<(), String> {
-        self.note(format!("reload save={save} flush={flush}"));
+        self.0.note(format!("reload save={save} flush={flush}"));
         Ok(())
     }
     fn load_aof(&self) -> Result<(), String> {
-        self.note("load_aof".into());
+        self.0.note("load_aof".into());
         Ok(())
     }
     fn sleep_all(&self, usec: u64) {
-        let mut notes = lock(&self.0);
+        let mut notes = lock(&self.0.0);
         notes.now.mono_us += usec;
         notes.now.unix_us += usec as i64;
         notes.calls.push(format!("sleep {usec}"));
     }
     fn set_active_workers(&self, _: usize) {}
     fn crash(&self, how: &str) {
-        self.note(format!("crash {how}"));
+        self.0.note(format!("crash {how}"));
     }
-}
-
-struct NoReplication;
-
-impl ReplicationHost for NoReplication {
-    fn start_snapshot(&self, _: JobId, _: Transport, _: RdbFilter, _: Vec<ConnId>) {}
-    fn abort_snapshot(&self, _: JobId) {}
-    fn timers_changed(&self) {}
 }
 
 /// A node with one worker and one connection, and more connections on demand.
@@ -216,6 +116,8 @@ pub struct Kit {
     pub node: Node,
     /// What its host knows and was asked for.
     pub notes: Arc<Mutex<Notes>>,
+    /// The exports for which snapshots were asked.
+    pub exports: Arc<Mutex<Vec<Arc<Export>>>>,
     /// The worker.
     pub worker: Worker,
     /// The connection that [`Kit::line`] uses.
@@ -244,49 +146,14 @@ impl Kit {
 
     /// As [`Kit::new`], for so many workers; the kit has the first of them.
     pub fn with_workers(workers: usize, change: impl FnOnce(&mut Config)) -> Kit {
-        let mut config = Config::default();
-        config.enable_debug_command = config::Allowed::Yes;
-        // Client IDs then start at 1.
-        config.replication_mode = config::ReplicationMode::Async;
-        change(&mut config);
-        let notes = Arc::new(Mutex::new(Notes {
-            now: Now { unix_us: START * 1_000_000, mono_us: 50_000_000 },
-            memory: MemoryFacts {
-                used_memory: 3 << 20,
-                used_memory_peak: 4 << 20,
-                used_memory_startup: 1 << 20,
-                rss: 6 << 20,
-                allocator: (3 << 20, 4 << 20, 5 << 20),
-                allocator_name: "test-1.0",
-                total_system_memory: 8 << 30,
-            },
-            ..Notes::default()
-        }));
-        let log = Arc::new(Log::new(ReplId::generate(&mut Prng::new(1)), config.repl_backlog_size));
-        let node = Node::new(NodeOptions {
-            config,
-            mailboxes: (0..workers).map(|_| Mailbox::new(Box::new(|| {}))).collect(),
-            runners: workers,
-            stripes: 4,
-            host: Arc::new(FakeHost(Arc::clone(&notes))),
-            control: Box::new(FakeHost(Arc::clone(&notes))),
-            data_host: Some(Box::new(FakeHost(Arc::clone(&notes)))),
-            run_id: "f".repeat(40),
-            log: Arc::clone(&log),
-        });
-        let config = &node.settings.load_full().config;
-        let master = MasterSide::new(
-            MonoMs(0),
-            Arc::clone(&log),
-            Arc::clone(node.commit().replicas()),
-            master_options(config),
-            Prng::new(2),
-        );
-        let link = ReplicaLink::new(log, replica_options(config), Prng::new(3));
-        node.repl().install(master, link, Box::new(NoReplication));
+        let (options, notes) = options(workers, change);
+        let exports = Arc::default();
+        let data_host = FakeDataHost(FakeHost(Arc::clone(&notes)), Arc::clone(&exports));
+        let node = Node::new(options, Some(Arc::new(data_host)));
+        install_replication(&node.base);
         let worker = Worker::new(&node, 0, 7);
         let session = new_session(&node);
-        Kit { node, notes, worker, session, next: Next::Continue }
+        Kit { node, notes, exports, worker, session, next: Next::Continue }
     }
 
     /// A kit whose connection speaks RESP3.
@@ -303,9 +170,7 @@ impl Kit {
 
     /// Lets time pass.
     pub fn advance(&mut self, ms: u64) {
-        let mut notes = lock(&self.notes);
-        notes.now.mono_us += ms * 1000;
-        notes.now.unix_us += ms as i64 * 1000;
+        lock(&self.notes).advance(ms);
     }
 
     /// Runs a request of a connection; returns the bytes of its reply.
@@ -365,7 +230,7 @@ impl Kit {
 
     /// What was left in the worker's mailbox.
     pub fn messages(&self) -> Vec<Message> {
-        self.node.mailboxes[0].take()
+        self.node.base.mailboxes[0].take()
     }
 
     /// What the host was asked for since the last time.
@@ -375,7 +240,7 @@ impl Kit {
 }
 
 fn new_session(node: &Node) -> Session {
-    let now = node.host.now().mono().0;
+    let now = node.base.host.now().mono().0;
     let id = node.clients.next_id();
     let info = ClientInfo::new(
         id,

@@ -7,16 +7,11 @@ use std::path::{Path, PathBuf};
 const PARTS: [&str; 8] =
     ["base", "storage", "clients", "memory", "access", "messages", "routed", "slots"];
 const FLOWS: [&str; 4] = ["exec", "writers", "failover", "command"];
-const OTHERS: [&str; 5] = ["lib.rs", "node.rs", "testkit.rs", "tests.rs", "tests"];
+const OTHERS: [&str; 6] = ["lib.rs", "data_host.rs", "node.rs", "testkit.rs", "tests.rs", "tests"];
 const TYPES_OF_FLOWS: [&str; 4] = ["Node", "NodeCtx", "Session", "Worker"];
 
 /// Files of parts that still break the rules. This list may only shrink.
 const EXCEPTIONS: &[&str] = &[
-    "base/host.rs",
-    "base/hot_keys.rs",
-    "base/mailbox.rs",
-    "base/settings.rs",
-    "base/stats.rs",
     "storage/aof.rs",
     "storage/backup.rs",
     "storage/bgsave.rs",
@@ -25,10 +20,8 @@ const EXCEPTIONS: &[&str] = &[
     "storage/saves/load.rs",
     "storage/saves/schedule.rs",
     "clients/info.rs",
-    "clients/info/ids.rs",
     "clients/monitors.rs",
     "clients/older_replicas.rs",
-    "clients/reserved.rs",
     "memory/backlog.rs",
     "memory/client_buffers.rs",
     "memory/defrag.rs",
@@ -42,13 +35,10 @@ const EXCEPTIONS: &[&str] = &[
     "access/sentinels.rs",
     "messages/pubsub.rs",
     "messages/tracking.rs",
-    "routed/feed.rs",
-    "routed/watches.rs",
     "slots/cluster.rs",
     "slots/export.rs",
     "slots/move_status.rs",
     "slots/ownership.rs",
-    "slots/shard_group.rs",
     "slots/slot_stats.rs",
 ];
 

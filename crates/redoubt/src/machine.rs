@@ -221,7 +221,7 @@ fn start_backup(
     if let Some(node) = service.role().node()
         && !options.backup_args.iter().any(|arg| arg.starts_with("--buffer="))
     {
-        let budget = node.settings().memory;
+        let budget = node.base.settings().memory;
         command.arg(format!("--buffer={}", backup_buffer_mib(budget.hard, budget.data)));
     }
     command.args(local.tls_args).env_remove("REDOUBT_PASSWORD").env_remove("NOTIFY_SOCKET");

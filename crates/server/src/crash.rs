@@ -50,7 +50,7 @@ pub fn on_panic(info: &PanicHookInfo<'_>) -> bool {
         format!("==> {place} {text} (thread '{}')", thread.name().unwrap_or("main")),
     ];
     report(&lines);
-    NODE.get().is_some_and(|(node, _)| node.settings().config.use_exit_on_panic)
+    NODE.get().is_some_and(|(node, _)| node.base.settings().config.use_exit_on_panic)
 }
 
 /// What a signal's handler does before the signal takes its usual course.
@@ -73,7 +73,7 @@ fn report(what: &[String]) {
         return;
     }
     let node = NODE.get();
-    if node.is_some_and(|(node, _)| !node.settings().config.crash_log_enabled) {
+    if node.is_some_and(|(node, _)| !node.base.settings().config.crash_log_enabled) {
         what.iter().for_each(|line| log::write(WARNING, line));
         return log::flush();
     }
@@ -96,7 +96,7 @@ const END: &str = "\n=== REDIS BUG REPORT END. Make sure to include from START t
     led to it.\n\n";
 
 fn write_server(node: &Node, uptime: u64) {
-    let role = if node.is_replica() { "replica" } else { "master" };
+    let role = if node.ha.is_replica() { "replica" } else { "master" };
     let text = format!(
         "\n------ SERVER ------\nredoubt_version:{}\nredis_version:{}\nos:{}\nprocess_id:{}\nrun_id:{}\n\
          uptime_in_seconds:{uptime}\nrole:{role}\nworkers:{}\n",
@@ -104,8 +104,8 @@ fn write_server(node: &Node, uptime: u64) {
         node::command::REDIS_VERSION,
         sys::uname(),
         os::process::id(),
-        node.run_id(),
-        node.workers(),
+        node.base.run_id,
+        node.base.workers(),
     );
     log::raw(text.as_bytes());
 }
@@ -113,7 +113,7 @@ fn write_server(node: &Node, uptime: u64) {
 /// The connection whose request this thread was busy with, and the command's name.
 fn write_client(node: &Node) {
     let Some(worker) = WORKER.get() else { return };
-    let Some(stats) = node.stats().workers().get(worker) else { return };
+    let Some(stats) = node.base.stats.workers().get(worker) else { return };
     let id = stats.serving.load(Relaxed);
     // The table may be locked by the very thread that crashed.
     let Some(client) = node.clients().try_get(id) else { return };

@@ -161,7 +161,7 @@ fn note_unread_source(formation: &mut Formation, node: &node::Node) {
     if is_known {
         let has_keys =
             node.recent_key_count() > 0 || others.iter().any(|it| it.health.keys > Some(0));
-        formation.source_notes().was_empty = Some(!has_keys && node.keyspace().key_count() == 0);
+        formation.source_notes().was_empty = Some(!has_keys && node.keyspace.key_count() == 0);
     }
 }
 

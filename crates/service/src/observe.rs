@@ -85,11 +85,13 @@ fn of_data(data: &server::data::Server) -> Health {
     let status = node.ha().status();
     let sync = status.sync.as_ref();
     let shown = |name: &&str| {
-        String::from_utf8(config::Directive::find(name.as_bytes())?.show(&node.settings().config))
-            .ok()
+        String::from_utf8(
+            config::Directive::find(name.as_bytes())?.show(&node.base.settings().config),
+        )
+        .ok()
     };
     Health {
-        run_id: node.run_id().to_owned(),
+        run_id: node.base.run_id.to_owned(),
         is_loading: node.persistence().is_loading(),
         is_master: !status.is_replica,
         is_linked: status.is_replica && status.is_linked,
@@ -102,7 +104,7 @@ fn of_data(data: &server::data::Server) -> Health {
         keys: Some(node.recent_key_count()),
         digest: data
             .digest()
-            .filter(|it| it.sum.is_none() || it.incarnation == node.repl().link().incarnation())
+            .filter(|it| it.sum.is_none() || it.incarnation == node.ha.repl().link().incarnation())
             .map(|it| {
                 (it.round, it.sum.map_or(Sample::Busy, |(sum, keys)| Sample::Digest { sum, keys }))
             }),
@@ -128,9 +130,9 @@ pub fn silent_ports(failing: &[(Id, u16, u64)], for_ms: u64) -> BTreeSet<(Id, u1
 
 fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
-    let (settings, backup) = (node.shared_settings(), node.backup_status());
+    let (settings, backup) = (node.base.shared_settings(), node.backup_status());
     let (config, budget) = (&settings.config, settings.memory);
-    let data_bytes = node.host().used_memory().saturating_sub(node.log().stats().histlen);
+    let data_bytes = node.base.host.used_memory().saturating_sub(node.log.stats().histlen);
     let limits = [budget.data, budget.hard.saturating_sub(budget.reserve())];
     let cannot_save = config.stop_writes_on_bgsave_error
         && !config.save.is_empty()

@@ -84,7 +84,7 @@ impl Roles {
 
 /// The master that a data node follows.
 pub fn upstream(node: &node::Node) -> Option<(String, u16)> {
-    node.role().ask(|role| role.master().map(|at| (at.host.clone(), at.port)))
+    node.ha.role().ask(|role| role.master().map(|at| (at.host.clone(), at.port)))
 }
 
 /// An instance that writes to the machine's log.

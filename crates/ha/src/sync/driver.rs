@@ -362,7 +362,7 @@ impl SyncDriver {
         ha.role_input(Input::Appointed(is_on.then_some(false)));
         ha.role.next_era();
         ha.plane.order_clients(ClientOrder::Resume);
-        ha.wake_gated_workers();
+        ha.plane.wake_gated_workers();
     }
 
     fn announce_mode(&mut self, ha: &Ha<'_>, is_sync: bool) {
@@ -431,10 +431,10 @@ impl SyncDriver {
             let mut stripes = ha.plane.lock_all();
             ha.stop_serving(false);
             stripes.end_waits();
-            ha.wake_gated_workers();
+            ha.plane.wake_gated_workers();
         } else if service == Some(Service::CutOff) && before != service {
             gate.discard();
-            ha.wake_gated_workers();
+            ha.plane.wake_gated_workers();
             ha.plane.order_clients(ClientOrder::EndWaits);
             ha.plane.order_clients(ClientOrder::CloseDirectListeners);
         }

@@ -90,7 +90,7 @@ impl Ha<'_> {
     pub(crate) fn end_tenure(&self) {
         self.stop_serving(true);
         self.sync.access.store(Access::Hold as u8, SeqCst);
-        self.wake_gated_workers();
+        self.plane.wake_gated_workers();
         self.wake_sync();
     }
 

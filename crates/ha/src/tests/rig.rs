@@ -87,7 +87,7 @@ impl DataPlane for Plane {
     fn order_clients(&self, order: ClientOrder) {
         self.orders.borrow_mut().push(order);
     }
-    fn wake_worker(&self, _: usize) {}
+    fn wake_gated_workers(&self) {}
     fn send_to_replica(&self, _: ConnId, _: ToReplica) {}
     fn is_connected(&self, _: u64) -> bool {
         true

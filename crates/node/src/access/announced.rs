@@ -5,8 +5,9 @@
 //! the same everywhere. Redirections take their address from here, too: those of a cluster, and those of
 //! CLIENT CAPA redirect (`redirect.rs`).
 
+use crate::Node;
+use crate::base::lock;
 use crate::clients::info::ClientInfo;
-use crate::{Node, lock};
 use config::Asker;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,7 +18,7 @@ const SENTINEL_NAME: &str = "sentinel-";
 impl Node {
     /// The view in which a client sees the nodes; none for the ordinary addresses.
     pub fn view_of(&self, client: &ClientInfo) -> Option<String> {
-        let settings = self.settings.load();
+        let settings = self.base.settings.load();
         let views = &settings.config.announce_view;
         if views.is_empty() || self.is_of_group(client) {
             return None;
@@ -27,7 +28,7 @@ impl Node {
             peer: (!client.unix).then(|| ip_of(client.peer())).flatten(),
             local: (!client.unix).then(|| client.laddr.parse().ok()).flatten(),
             user: &user,
-            gateways: &|| self.host.gateways(),
+            gateways: &|| self.base.host.gateways(),
         };
         views.view_of(&asker).map(str::to_string)
     }
@@ -48,7 +49,7 @@ fn ip_of(addr: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use crate::ClientInfo;
+    use crate::clients::info::ClientInfo;
     use crate::testkit::Kit;
     use std::sync::atomic::Ordering::Relaxed;
 
@@ -72,7 +73,7 @@ mod tests {
         type Mark = fn(&ClientInfo);
         let marks: [(&str, Mark); 5] = [
             ("a sentinel's name", |c| {
-                crate::lock(&c.names).name = "sentinel-0123abcd-cmd".into();
+                crate::base::lock(&c.names).name = "sentinel-0123abcd-cmd".into();
             }),
             ("a vote, a hello", |c| c.sentinel.store(true, Relaxed)),
             ("a replica", |c| c.replica.store(true, Relaxed)),
@@ -82,7 +83,7 @@ mod tests {
         for (what, mark) in marks {
             for addr in ["10.0.0.9:5555", "[fd00::9]:5555"] {
                 let client = client(addr, "10.0.0.1:6379", false);
-                crate::lock(&client.names).login = Some(kit.node.access.default_user());
+                crate::base::lock(&client.names).login = Some(kit.node.access.default_user());
                 mark(&client);
                 let expected = (what == "nothing").then_some("o");
                 assert_eq!(kit.node.view_of(&client).as_deref(), expected, "{what} {addr}");

@@ -3,7 +3,9 @@
 //! A member's login is no ACL user. No command lists, changes or replicates it, so a change of users never cuts the group.
 
 use super::{Access, UserCell};
-use crate::{ClientInfo, Node, Session, lock};
+use crate::base::lock;
+use crate::clients::info::ClientInfo;
+use crate::{Node, Session};
 use acl::User;
 use commands::CommandError;
 use config::{Config, Directive};
@@ -63,10 +65,10 @@ impl Access {
 impl Node {
     /// The replicas that have not logged in as members: each one's address, and its incarnation if it takes part in sync mode.
     pub fn outside_replicas(&self) -> Vec<((String, u16), Option<u64>)> {
-        let (acks, conns) = (self.in_sync().acks(), self.repl().master().online_conns());
+        let (acks, conns) = (self.ha.in_sync().acks(), self.ha.repl().master().online_conns());
         let describe = |conn: replication::ConnId| {
             let user = lock(&self.clients.get(conn.0)?.names).user.clone();
-            let (host, port) = self.repl().master().announced(conn)?;
+            let (host, port) = self.ha.repl().master().announced(conn)?;
             let incarnation = acks.iter().find(|ack| ack.0 == conn).map(|ack| ack.1);
             (!self.access.is_member(&user)).then_some(((host, port.try_into().ok()?), incarnation))
         };
@@ -120,9 +122,9 @@ impl Node {
     pub fn set_own_login(&self, user: &[u8], secret: &[u8]) {
         let has_it =
             |it: &Config| it.masteruser.as_bytes() == user && it.masterauth.as_bytes() == secret;
-        if !has_it(&self.settings().config) {
-            let _one_at_a_time = lock(&self.config_lock);
-            let mut config = self.settings().config.clone();
+        if !has_it(&self.base.settings().config) {
+            let _one_at_a_time = lock(&self.base.config_lock);
+            let mut config = self.base.settings().config.clone();
             (config.masteruser, config.masterauth) = (user.to_vec().into(), secret.to_vec().into());
             self.put_config(config, &["masteruser", "masterauth"]);
         }
@@ -154,7 +156,7 @@ impl Node {
     pub(super) fn is_guarded(&self, client: &ClientInfo) -> bool {
         let is_remote = |addr: SocketAddr| !addr.ip().to_canonical().is_loopback();
         self.access.is_machine()
-            && self.settings().config.protected_mode
+            && self.base.settings().config.protected_mode
             && self.access.default.rules().needs_no_password()
             && !client.unix
             && client.peer().parse().ok().is_none_or(is_remote)
@@ -176,7 +178,7 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
-    use crate::ClientInfo;
+    use crate::clients::info::ClientInfo;
     use crate::testkit::Kit;
     use std::sync::atomic::Ordering::Relaxed;
 

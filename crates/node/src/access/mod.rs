@@ -16,9 +16,11 @@ mod sentinels;
 
 pub use proofs::ProofScope;
 
+use crate::base::lock;
+use crate::base::mailbox::Message;
 use crate::clients::info::ClientInfo;
 use crate::exec::registry::{CommandEntry, CommandRef, registry};
-use crate::{Message, Node, Session, lock};
+use crate::{Node, Session};
 use acl::{Catalog, CatalogEntry, Context, Denied, Incident, Reason, User};
 use arc_swap::ArcSwap;
 use commands::CommandError;
@@ -97,7 +99,7 @@ pub struct Access {
 impl Access {
     /// The user `default` alone, with the password of `requirepass`.
     pub fn new(config: &Config) -> Access {
-        let default = UserCell::new(b"default", User::everybody(&DATA_NODE));
+        let default = UserCell::new(b"default", User::everybody(registry().specs.catalog(false)));
         let users = BTreeMap::from([(b"default".to_vec(), Arc::clone(&default))]);
         let access = Access {
             users: Mutex::new(users),
@@ -156,32 +158,9 @@ pub(crate) fn set_password(user: &mut User, password: &[u8]) {
         password => [b">", password].concat(),
     };
     for rule in [b"resetpass".as_slice(), &rule] {
-        let applied = user.apply(rule, &DATA_NODE);
+        let applied = user.apply(rule, &Catalog::new(Vec::new()));
         debug_assert!(applied.is_ok());
     }
-}
-
-static DATA_NODE: LazyLock<Catalog> = LazyLock::new(|| catalog(CommandEntry::is_of_data_node));
-static SENTINEL: LazyLock<Catalog> = LazyLock::new(|| catalog(CommandEntry::is_of_sentinel));
-
-fn catalog(has: fn(&CommandEntry) -> bool) -> Catalog {
-    let entries = registry().by_index.iter().filter(|command| has(command));
-    Catalog::new(
-        entries
-            .map(|command| CatalogEntry {
-                id: command.index,
-                name: command.spec.name,
-                categories: command.spec.categories(),
-                subcommands: command
-                    .subcommands
-                    .iter()
-                    .filter(|sub| has(sub))
-                    .map(|sub| sub.index)
-                    .collect(),
-                is_sub: command.spec.name.contains('|'),
-            })
-            .collect(),
-    )
 }
 
 /// `acl-pubsub-default`.
@@ -195,7 +174,7 @@ pub(crate) fn all_channels(config: &Config) -> bool {
 pub fn check_user_lines(lines: &[SourceLine], config: &Config) -> Result<(), LoadError> {
     for line in lines {
         let rules = line.words.get(2..).unwrap_or_default();
-        match acl::parse_user_line(rules, all_channels(config), &DATA_NODE) {
+        match acl::parse_user_line(rules, all_channels(config), registry().specs.catalog(false)) {
             Ok(_) => {}
             Err(complaint) if complaint.error == acl::RuleError::Unknown => {}
             Err(complaint) => {
@@ -220,7 +199,7 @@ pub fn check_users(
     config: &Config,
     of_sentinel: bool,
 ) -> Vec<LoadError> {
-    let catalog: &Catalog = if of_sentinel { &SENTINEL } else { &DATA_NODE };
+    let catalog: &Catalog = registry().specs.catalog(of_sentinel);
     let mut errors: Vec<LoadError> = lines
         .iter()
         .filter_map(|line| read_user_line(line, config, catalog).err().map(|why| line.error(why)))
@@ -266,7 +245,7 @@ impl Node {
     /// Files may give `default` other passwords than `requirepass` does, or none, as every file does that was rewritten before
     /// it was set. In Redis they count, without a word.
     fn weigh_password(&self, user: &mut User) {
-        let settings = self.settings.load();
+        let settings = self.base.settings.load();
         let Some(password) = settings.config.requirepass.non_empty() else { return };
         if !user.is_enabled() || (!user.needs_no_password() && user.admits(password)) {
             return;
@@ -277,12 +256,12 @@ impl Node {
         } else {
             "WARNING: `requirepass` has no effect: the `user default` line or the `aclfile` overrides it. Set the password there."
         };
-        self.host.log(3, text);
+        self.base.host.log(3, text);
     }
 
     /// The commands that rules may name on this kind of node.
     pub fn catalog(&self) -> &'static Catalog {
-        if self.sentinel.get().is_some() { &SENTINEL } else { &DATA_NODE }
+        self.base.commands.catalog(self.base.is_sentinel())
     }
 
     /// True if this connection has to log in before anything else.
@@ -349,7 +328,7 @@ impl Node {
     #[allow(clippy::too_many_arguments)]
     pub fn note_denied(
         &self,
-        now: crate::Now,
+        now: crate::base::host::Now,
         client: &ClientInfo,
         user: &UserCell,
         context: Context,
@@ -374,7 +353,7 @@ impl Node {
     /// Keeps something that was not allowed in ACL LOG and counts it.
     pub(crate) fn note_incident(
         &self,
-        now: crate::Now,
+        now: crate::base::host::Now,
         client: &ClientInfo,
         username: &[u8],
         context: Context,
@@ -382,13 +361,14 @@ impl Node {
         object: &[u8],
     ) {
         let counter = match reason {
-            Reason::Auth => &self.stats.auth_denied,
-            Reason::Command | Reason::Database => &self.stats.command_denied,
-            Reason::Key => &self.stats.key_denied,
-            Reason::Channel => &self.stats.channel_denied,
+            Reason::Auth => &self.base.stats.auth_denied,
+            Reason::Command | Reason::Database => &self.base.stats.command_denied,
+            Reason::Key => &self.base.stats.key_denied,
+            Reason::Channel => &self.base.stats.channel_denied,
         };
         counter.fetch_add(1, Ordering::Relaxed);
-        let max = usize::try_from(self.settings.load().config.acllog_max_len).unwrap_or(usize::MAX);
+        let max =
+            usize::try_from(self.base.settings.load().config.acllog_max_len).unwrap_or(usize::MAX);
         let last = client.last_command.load(Ordering::Relaxed) as usize;
         let last = registry().by_index.get(last).map_or("NULL", |command| command.spec.name);
         let UnixMs(at) = now.unix();
@@ -408,7 +388,7 @@ impl Node {
     #[allow(clippy::too_many_arguments)]
     pub fn authenticate(
         &self,
-        now: crate::Now,
+        now: crate::base::host::Now,
         session: &mut Session,
         user: &[u8],
         password: &[u8],
@@ -443,7 +423,7 @@ impl Node {
         name: &[u8],
         rules: &[Vec<u8>],
     ) -> Result<User, (Vec<u8>, acl::RuleError)> {
-        let channels = all_channels(&self.settings.load().config);
+        let channels = all_channels(&self.base.settings.load().config);
         let before = self.access.find(name).map(|cell| cell.rules());
         let mut user = before.map_or_else(|| User::new(channels), Arc::unwrap_or_clone);
         user.set_channels_by_default(channels);
@@ -494,7 +474,7 @@ impl Node {
     /// Lets the owners of a user's connections end those that listen to what they may not.
     fn check_listeners_of(&self, name: &[u8]) {
         for client in self.connections_of(name) {
-            self.tell_worker(client.worker(), Message::CheckChannels { client: client.id });
+            self.base.tell_worker(client.worker(), Message::CheckChannels { client: client.id });
         }
     }
 
@@ -558,7 +538,7 @@ impl Node {
     /// Makes the users that the configuration tells of. An error ends the start; what led to it was
     /// logged. Source: redis 7.0 `acl.c:ACLLoadUsersAtStartup`.
     pub fn load_users_at_start(&self, lines: &[SourceLine]) -> Result<(), String> {
-        let settings = self.settings.load_full();
+        let settings = self.base.settings.load_full();
         let config = &settings.config;
         let has_file = config.aclfile.non_empty().is_some();
         if has_file && !lines.is_empty() {
@@ -569,7 +549,7 @@ impl Node {
         }
         for line in lines {
             self.load_user_line(line, config).map_err(|why| {
-                self.host.log(3, &why);
+                self.base.host.log(3, &why);
                 "Critical error while loading ACLs. Exiting.".to_string()
             })?;
         }
@@ -586,7 +566,7 @@ impl Node {
         let name = line.words.get(1).map(Vec::as_slice).unwrap_or_default();
         let user = read_user_line(line, config, self.catalog())?;
         if !user.is_enabled() {
-            self.host.log(
+            self.base.host.log(
                 2,
                 &format!(
                     "The user '{}' is disabled (there is no 'on' modifier in the user description). Make sure this is not a configuration error.",
@@ -606,16 +586,17 @@ impl Node {
 
     /// Reads the users of `aclfile`, all or none of them. `default` is always among them.
     pub(crate) fn read_acl_file(&self) -> Result<BTreeMap<Vec<u8>, User>, String> {
-        let settings = self.settings.load_full();
+        let settings = self.base.settings.load_full();
         let path = &settings.config.aclfile;
         let text = self
+            .base
             .host
             .read_acl_file(path)
             .map_err(|why| format!("Error loading ACLs, opening file '{path}': {why}"))?;
         let all_channels = all_channels(&settings.config);
         let mut users = acl::parse_file(&text, &path.to_str(), all_channels, self.catalog())?;
         for warning in acl::file_warnings(&text, &path.to_str()) {
-            self.host.log(3, &warning);
+            self.base.host.log(3, &warning);
         }
         let default = users.entry(b"default".to_vec());
         let default = default.or_insert_with(|| User::everybody(self.catalog()));
@@ -632,7 +613,7 @@ impl Node {
             text.extend_from_slice(line);
             text.push(b'\n');
         }
-        self.host.write_acl_file(&self.settings.load_full().config.aclfile, &text)?;
+        self.base.host.write_acl_file(&self.base.settings.load_full().config.aclfile, &text)?;
         self.group_settings.drift().note_saved_users(lines);
         Ok(())
     }

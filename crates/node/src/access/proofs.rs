@@ -3,7 +3,8 @@
 //! Invariant: once the group requires proofs, a member's secret goes only to a peer that has proven it on that connection.
 
 use super::{Access, members::PREFIX};
-use crate::{Node, lock};
+use crate::Node;
+use crate::base::lock;
 use commands::CommandError;
 use proof::Request;
 use std::collections::BTreeSet;
@@ -82,7 +83,7 @@ impl Node {
         {
             return Err(CommandError::new("WRONGNODE That is the address of another machine"));
         }
-        let (is_required, seed) = (proofs.is_required.load(Relaxed), self.host.random_hex(64));
+        let (is_required, seed) = (proofs.is_required.load(Relaxed), self.base.host.random_hex(64));
         request.answer(hashes, is_required, seed.as_bytes()).ok_or(INVALID)
     }
 }

@@ -3,7 +3,9 @@
 //! Invariant: such an address is only shown and matched. Rights depend on [`ClientInfo::peer`], and no channel has its trunk's login.
 
 use super::UserCell;
-use crate::{ClientInfo, Node, lock};
+use crate::Node;
+use crate::base::lock;
+use crate::clients::info::ClientInfo;
 use acl::{Context, Reason};
 use std::sync::Arc;
 
@@ -23,7 +25,14 @@ impl Node {
     /// A router has sent this login for its trunk. A wrong one is logged like a failed AUTH.
     pub fn note_router_login(&self, router: &ClientInfo, user: &[u8], password: &[u8]) {
         if self.router_user(router, user, password).is_none() {
-            self.note_incident(self.now(), router, user, Context::Toplevel, Reason::Auth, b"AUTH");
+            self.note_incident(
+                self.base.now(),
+                router,
+                user,
+                Context::Toplevel,
+                Reason::Auth,
+                b"AUTH",
+            );
         }
     }
 

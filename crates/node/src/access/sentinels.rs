@@ -5,9 +5,11 @@
 //! a sentinel.
 
 use super::UserCell;
+use crate::Node;
+use crate::base::lock;
+use crate::clients::info::ClientInfo;
 use crate::command::pubsub::HELLO_CHANNEL;
 use crate::exec::registry::{CommandRef, registry};
-use crate::{ClientInfo, Node, lock};
 use acl::Denied;
 use resp::{Args, OwnedArgs};
 

@@ -1,10 +1,39 @@
 //! The traits through which the node reaches the operating system and the rest of the process.
 
-use crate::{Delivery, Node, Parcel};
 use config::{Config, Text};
 use keyspace::DbStripe;
 use std::sync::Arc;
+use stdx::{MonoMs, UnixMs};
 use structures::Entry;
+
+/// One reading of both clocks.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Now {
+    /// Wall clock.
+    pub unix_us: i64,
+    /// Monotonic clock, microseconds.
+    pub mono_us: u64,
+}
+
+impl Now {
+    /// This reading brought forward by the monotonic clock. The wall clock follows in step, and
+    /// is read itself once in a round of the event loop.
+    #[inline]
+    pub fn moved_to(self, mono_us: u64) -> Now {
+        let passed = mono_us.saturating_sub(self.mono_us);
+        Now { unix_us: self.unix_us + passed as i64, mono_us: self.mono_us + passed }
+    }
+
+    /// Wall clock in milliseconds.
+    pub fn unix(self) -> UnixMs {
+        UnixMs(self.unix_us.div_euclid(1000))
+    }
+
+    /// Monotonic clock in milliseconds.
+    pub fn mono(self) -> MonoMs {
+        MonoMs(self.mono_us / 1000)
+    }
+}
 
 /// How SHUTDOWN is to be done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,7 +83,7 @@ pub struct MemoryFacts {
 /// The system that a data node or sentinel runs on. In all traits here, methods return at once unless they say otherwise.
 pub trait Host: Send + Sync {
     /// Both clocks.
-    fn now(&self) -> crate::Now;
+    fn now(&self) -> crate::base::host::Now;
     /// The monotonic clock alone, as [`crate::Now::mono_us`]: read after every command.
     fn mono_us(&self) -> u64;
     /// Lets parked commands take their stripes, between two steps of a long one.
@@ -107,97 +136,4 @@ pub trait ControlHost: Send + Sync {
     fn shutdown(&self, how: ShutdownHow);
     /// Acts on a changed directive, such as `port` or `loglevel`. An error takes the change back.
     fn config_changed(&self, old: &Config, new: &Config, name: &str) -> Result<(), String>;
-}
-
-/// What only a data node has.
-pub trait DataHost: StorageHost + StateHost + PeerHost + DebugHost + Send + Sync {}
-
-impl<T: StorageHost + StateHost + PeerHost + DebugHost + Send + Sync> DataHost for T {}
-
-/// The RDB, the AOF and the thread that frees memory. Errors are replies.
-pub trait StorageHost {
-    /// Writes a snapshot and returns when it is in its file (SAVE). Called without locks.
-    fn save(&self) -> Result<(), String>;
-    /// Replaces the RDB by one without keys, after a FLUSHALL whose own save has to wait. Called without locks.
-    fn save_without_keys(&self);
-    /// Starts a snapshot in the background.
-    fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String>;
-    /// Starts a rewrite of the AOF; with `in_exec` it may only be scheduled.
-    fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String>;
-    /// Begins a digest of the data as it is now, which may take a moment. Called by the master's link, without locks.
-    fn begin_digest(&self, round: u64);
-    /// Wakes the AOF's thread. Called under locks.
-    fn wake_file(&self);
-    /// Writes the pending records to the AOF, unless another thread holds the writer lock.
-    fn write_file(&self);
-    /// Frees values and tables, in the background if that takes long. Stripes may be held.
-    fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>);
-}
-
-/// The configuration file, the role file and the file of `group-settings`.
-pub trait StateHost {
-    /// The text of the configuration file, for a rewrite.
-    fn read_config_file(&self) -> Result<Vec<u8>, String>;
-    /// Replaces the configuration file.
-    fn write_config_file(&self, text: &[u8]) -> Result<(), String>;
-    /// The absolute path of a directory, or the operating system's reason why there is none.
-    fn absolute(&self, dir: &Text) -> Result<Text, String>;
-    /// This node has become a replica, or a master. Called under all stripe locks.
-    fn role_changed(&self, is_replica: bool);
-    /// Writes the role machine's record and identity, and returns when they are on disk.
-    fn save_role(&self);
-    /// Replaces the file of `group-settings`, and returns when it is on disk. Called under all stripe locks.
-    fn save_group_settings(&self, text: &[u8]) -> Result<(), String>;
-}
-
-/// Connections to other servers, apart from replication.
-pub trait PeerHost {
-    /// Sends keys to another server. The worker gets the result as [`crate::Message::KeysSent`] with this ticket. Called under
-    /// stripe locks.
-    fn send_keys(&self, parcel: Parcel, worker: usize, ticket: u64);
-    /// The same, but waits for the result while the stripes of the keys are held.
-    fn send_keys_and_wait(&self, parcel: Parcel) -> Delivery;
-    /// Makes the snapshot of slots that another node copies.
-    fn export_slots(&self, export: Arc<crate::Export>);
-    /// Tells the group's other nodes where this one is, in the background.
-    fn announce_address(&self);
-    /// Has the master run a change of the group's settings, in the background.
-    fn forward_change(&self, change: crate::command::group_settings::Forward);
-}
-
-/// Subcommands of DEBUG.
-pub trait DebugHost {
-    /// Empties the data set and loads the RDB again (RELOAD). Called without locks.
-    fn reload(&self, save: bool, flush: bool) -> Result<(), String>;
-    /// Syncs the AOF, empties the data set and loads it again (LOADAOF). Called without locks.
-    fn load_aof(&self) -> Result<(), String>;
-    /// Stalls every worker for so many microseconds (SLEEP), the caller included.
-    fn sleep_all(&self, usec: u64);
-    /// The first so many workers get all connections (ACTIVE-WORKERS); 0 leaves it to the server.
-    fn set_active_workers(&self, workers: usize);
-    /// Crashes (SEGFAULT, PANIC and others).
-    fn crash(&self, how: &str);
-}
-
-impl Node {
-    /// The data node's host.
-    ///
-    /// # Panics
-    /// On a sentinel. Its command table has nothing that leads here; code that both roles run checks the field instead.
-    #[inline]
-    pub fn data_host(&self) -> &dyn DataHost {
-        self.data_host.as_deref().expect("a sentinel runs no data command")
-    }
-
-    /// What applies changed directives.
-    pub fn control(&self) -> &dyn ControlHost {
-        &*self.control
-    }
-
-    /// See [`StorageHost::free`].
-    pub fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>) {
-        if let Some(host) = &self.data_host {
-            host.free(entries, tables);
-        }
-    }
 }

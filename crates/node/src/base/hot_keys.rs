@@ -3,7 +3,8 @@
 //! The figures are exact until [`KEYS_MAX`] keys have been used. Then the cheapest keys are forgotten, so a listed key may have cost
 //! more than its figures say, but never less.
 
-use crate::lock;
+use crate::base::host::Host;
+use crate::base::{Base, lock};
 use cluster::SlotSet;
 use hashbrown::HashTable;
 use std::cmp::Reverse;
@@ -182,6 +183,21 @@ impl HotKeys {
             });
         }
     }
+}
+
+impl Base {
+    /// Ends a measurement of HOTKEYS whose time is up.
+    pub fn check_hot_keys(&self) {
+        if self.hot_keys.is_running() {
+            drop(self.hot_keys.at(moment(&*self.host)));
+        }
+    }
+}
+
+/// The clocks now.
+pub(crate) fn moment(host: &dyn Host) -> Moment {
+    let now = host.now();
+    Moment { unix_ms: now.unix().0, mono_ms: now.mono().0, cpu: host.cpu_seconds(false) }
 }
 
 #[cfg(test)]

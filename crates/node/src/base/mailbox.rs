@@ -7,7 +7,7 @@
 //! commands cause pushes are not read until it has room again. In Redis nobody is served meanwhile. A master's stream and a cluster's
 //! bus are read on, for they bring writes and heartbeats, too: there the listeners' output limits are the bound.
 
-use crate::lock;
+use crate::base::lock;
 use replication::Position;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -85,7 +85,7 @@ pub enum Message {
         /// Its connection.
         client: u64,
         /// What.
-        task: crate::ReplicaTask,
+        task: ha::ReplicaTask,
     },
     /// A replica's connection has something to read from the log, or its transfer has.
     PumpReplicas,
@@ -94,7 +94,7 @@ pub enum Message {
         /// Its ticket.
         ticket: u64,
         /// The answers.
-        delivery: crate::Delivery,
+        delivery: crate::base::key_transfer::Delivery,
     },
 }
 

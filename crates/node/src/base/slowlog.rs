@@ -1,7 +1,9 @@
 //! Commands that took long or were large, and events that took long: SLOWLOG, COMMANDLOG and LATENCY.
 
+use crate::base::{Base, lock};
 use config::Config;
 use std::collections::{BTreeMap, VecDeque};
+use stdx::UnixMs;
 
 /// One of the logs of COMMANDLOG.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,5 +157,41 @@ impl LatencyMonitor {
                 }
             }
         }
+    }
+}
+
+impl Base {
+    /// Does something; if that takes as long as the latency monitor wants to know, it is noted under these names.
+    pub fn timed<T>(&self, events: &[&'static str], work: impl FnOnce() -> T) -> T {
+        let threshold_ms = self.settings.load().config.latency_monitor_threshold;
+        if threshold_ms == 0 {
+            return work();
+        }
+        let begun = self.host.mono_us();
+        let done = work();
+        let now = self.host.now();
+        let usec = now.mono_us.saturating_sub(begun);
+        events.iter().for_each(|event| self.note_latency(threshold_ms, event, usec, now.unix()));
+        done
+    }
+
+    /// Notes a latency spike if the monitor is on.
+    pub fn note_latency(&self, threshold_ms: u64, event: &'static str, usec: u64, now: UnixMs) {
+        if threshold_ms > 0 && usec / 1000 >= threshold_ms {
+            lock(&self.latency).add(event, now.secs(), usec / 1000);
+        }
+    }
+
+    /// The slow log's length, and the ID and microseconds of its newest entry.
+    pub fn slowlog_summary(&self) -> (usize, Option<(u64, u64)>) {
+        let log = lock(&self.command_logs[crate::base::slowlog::LogKind::Slow as usize]);
+        (log.entries.len(), log.entries.front().map(|entry| (entry.id, entry.amount)))
+    }
+
+    /// The last spike of each latency event: its Unix time and milliseconds.
+    pub fn latency_spikes(&self) -> Vec<(&'static str, (i64, u64))> {
+        let monitor = lock(&self.latency);
+        let events = monitor.events.iter();
+        events.filter_map(|(name, (spikes, _))| Some((*name, *spikes.back()?))).collect()
     }
 }

@@ -1,6 +1,6 @@
 //! Counters. Each worker writes its own, with plain relaxed stores; INFO adds them up.
 
-use crate::lock;
+use crate::base::{Base, lock};
 use arc_swap::ArcSwap;
 use crossbeam_utils::CachePadded;
 use keyspace::DueKeys;
@@ -187,7 +187,6 @@ pub struct Stats {
     pub(crate) workers: Vec<Arc<WorkerStats>>,
     /// Those of `workers`, followed by those of their runners.
     pub(crate) all: ArcSwap<Vec<Arc<WorkerStats>>>,
-    pub(crate) last_sums: crate::command::status::LastSums,
     /// Connections accepted.
     pub(crate) connections: CachePadded<AtomicU64>,
     /// Connections refused for `maxclients`.
@@ -294,7 +293,6 @@ impl Stats {
         Stats {
             all: ArcSwap::from_pointee(workers.clone()),
             workers,
-            last_sums: Default::default(),
             connections: CachePadded::new(AtomicU64::new(0)),
             rejected_connections: AtomicU64::new(0),
             sync_full: AtomicU64::new(0),
@@ -461,6 +459,30 @@ impl Rates {
     /// Mean of one rate, per second.
     pub fn mean(&self, which: usize) -> u64 {
         self.samples[which].iter().sum::<u64>() / 16
+    }
+}
+
+/// The execution times of one command.
+pub struct CommandLatency {
+    /// Its name.
+    pub command: &'static str,
+    /// Inclusive upper bounds in microseconds, each with the calls in that bucket.
+    pub buckets: Vec<(u64, u64)>,
+    /// The sum over all calls.
+    pub usec: u64,
+}
+
+impl Base {
+    /// The commands that have been called.
+    pub fn command_latencies(&self) -> impl Iterator<Item = CommandLatency> {
+        self.commands.all.iter().filter_map(|command| {
+            let stats = || self.stats.workers.iter().map(|worker| &worker.commands[command.index]);
+            stats().any(|stat| stat.calls.load(Relaxed) > 0).then(|| CommandLatency {
+                command: command.spec.name,
+                buckets: (0..).map(bucket_top).zip(self.stats.histogram(command.index)).collect(),
+                usec: stats().map(|stat| stat.usec.load(Relaxed)).sum(),
+            })
+        })
     }
 }
 

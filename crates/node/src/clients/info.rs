@@ -7,7 +7,7 @@ mod ids;
 
 pub(crate) use ids::Claim;
 
-use crate::lock;
+use crate::base::lock;
 use crate::messages::tracking::Track;
 use keyspace::WatchFlag;
 use resp::Protocol;

@@ -1,6 +1,9 @@
 //! The connections that have sent MONITOR.
 
-use crate::{ClientInfo, Message, Node, lock};
+use crate::Node;
+use crate::base::lock;
+use crate::base::mailbox::Message;
+use crate::clients::info::ClientInfo;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -28,7 +31,7 @@ impl Monitors {
     pub fn send(&self, node: &Node, line: &str, is_internal: bool) {
         let is_shown = |client: &&Arc<ClientInfo>| !(is_internal && client.is_router.load(Relaxed));
         for client in lock(&self.clients).iter().filter(is_shown) {
-            node.tell_worker(
+            node.base.tell_worker(
                 client.worker(),
                 Message::Push { client: client.id, bytes: line.into() },
             );

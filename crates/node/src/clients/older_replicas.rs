@@ -3,8 +3,9 @@
 //!
 //! A replica such as Redis 7 or Valkey could not load such a key, so it gets no sync while one exists.
 
+use crate::base::lock;
 use crate::clients::info::ClientInfo;
-use crate::{Node, Session, lock};
+use crate::{Node, Session};
 use commands::CommandError;
 use replication::ConnId;
 use resp::Args;
@@ -40,7 +41,7 @@ impl Node {
         if session.handshake.takes_module_types || !args.is(0, "psync") {
             return Ok(true);
         }
-        let address = self.repl().master().announced(ConnId(client.id));
+        let address = self.ha.repl().master().announced(ConnId(client.id));
         let name = match (client.follower.load(Relaxed), address) {
             (false, Some((host, port))) => {
                 format!("the replica {}", stdx::show_host_port(&host, port as u16))
@@ -58,7 +59,7 @@ impl Node {
         }
         let why = format!("Sync refused: {name} {LACKS}, and the data has such keys.");
         if std::mem::replace(&mut *lock(&self.older_replicas.logged), why.clone()) != why {
-            self.host.log(3, &why);
+            self.base.host.log(3, &why);
         }
         // At any other error the replica would come back at once.
         Err(CommandError::owned(format!("NOMASTERLINK {why}")))

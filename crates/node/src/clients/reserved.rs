@@ -5,7 +5,7 @@
 //!
 //! Invariant: a newcomer always gets a reservation, at the expense of the oldest one. So no number of idle clients locks anybody out.
 
-use crate::lock;
+use crate::base::lock;
 use commands::{CommandSpec, Flags};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

@@ -80,7 +80,7 @@ fn setuser(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         return group_settings::change_users(cx, args, edit);
     }
     // CONFIG SET of `requirepass` edits a user too.
-    let _one_at_a_time = lock(&cx.node.config_lock);
+    let _one_at_a_time = lock(&cx.node.base.config_lock);
     cx.node.put_users([(name.to_vec(), edit(cx.node)?)].into(), |_| true, 0);
     cx.reply.ok();
     Ok(After::Done)
@@ -266,7 +266,7 @@ fn genpass(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         ));
     }
     let digits = (bits as usize).div_ceil(4);
-    cx.reply.text(&cx.node.host.random_hex(digits));
+    cx.reply.text(&cx.node.base.host.random_hex(digits));
     Ok(After::Done)
 }
 
@@ -334,7 +334,7 @@ const NO_FILE: CommandError = CommandError::new(
 );
 
 fn needs_file(cx: &NodeCtx<'_, '_>) -> std::result::Result<(), CommandError> {
-    match cx.node.settings.load().config.aclfile.non_empty() {
+    match cx.node.base.settings.load().config.aclfile.non_empty() {
         Some(_) => Ok(()),
         None => Err(NO_FILE),
     }
@@ -345,9 +345,9 @@ const LOAD: Command<NodeFn> = Command::new(
         .doc("O(n) for n users", "Replaces all users with those in the ACL file."),
     |cx, args| {
         needs_file(cx)?;
-        let one_at_a_time = lock(&cx.node.config_lock);
+        let one_at_a_time = lock(&cx.node.base.config_lock);
         let users = cx.node.read_acl_file().map_err(|why| {
-            cx.node.host.log(3, &why);
+            cx.node.base.host.log(3, &why);
             CommandError::owned(format!("ERR {why}"))
         })?;
         if cx.node.group_settings.is_on() {
@@ -367,9 +367,9 @@ const SAVE: Command<NodeFn> = Command::new(
         .doc("O(n) for n users", "Writes all users into the ACL file."),
     |cx, _| {
         needs_file(cx)?;
-        let _one_at_a_time = lock(&cx.node.config_lock);
+        let _one_at_a_time = lock(&cx.node.base.config_lock);
         cx.node.save_acl_file().map_err(|why| {
-            cx.node.host.log(3, &format!("Saving the ACL file failed: {why}"));
+            cx.node.base.host.log(3, &format!("Saving the ACL file failed: {why}"));
             CommandError::new(
                 "ERR There was an error trying to save the ACLs. Please check the server logs for more information",
             )

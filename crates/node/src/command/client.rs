@@ -224,7 +224,8 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let filter = Filter::of_kill(cx.node, args)?;
     let (own, now) = (cx.session.id(), cx.worker.now.mono().0);
     // After a switchover the node disconnects its clients itself, between their requests.
-    let spares = cx.node.role().writes() == role::Writes::Forward && cx.session.info.is_sentinel();
+    let spares =
+        cx.node.ha.role().writes() == role::Writes::Forward && cx.session.info.is_sentinel();
     let mut killed = Vec::new();
     let mut after = After::Done;
     for client in cx.node.clients.all() {
@@ -624,9 +625,9 @@ impl Node {
     /// worker: its driver is woken and finds [`crate::StreamApplier::is_killed`].
     pub fn kill_client(&self, client: &ClientInfo) {
         client.killed.store(true, Relaxed);
-        match self.mailboxes.get(client.worker()) {
+        match self.base.mailboxes.get(client.worker()) {
             Some(mailbox) => mailbox.send(Message::Close { client: client.id, flush: false }),
-            None => self.repl().wake_driver(),
+            None => self.ha.repl().wake_driver(),
         }
     }
 }

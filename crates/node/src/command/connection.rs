@@ -76,7 +76,7 @@ fn select(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         cx.reply.ok();
         return Ok(After::Done);
     }
-    if cx.node.settings.load().config.cluster_enabled
+    if cx.node.base.settings.load().config.cluster_enabled
         && index != 0
         && cx.node.keyspace.databases() == 1
     {
@@ -278,7 +278,7 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             "standalone"
         });
         reply.text("role");
-        reply.text(if cx.node.is_replica() { "replica" } else { "master" });
+        reply.text(if cx.node.ha.is_replica() { "replica" } else { "master" });
     }
     reply.text("modules");
     reply.array(0);

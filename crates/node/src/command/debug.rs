@@ -172,7 +172,7 @@ fn error(_: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn log(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    cx.node.host.log(3, &format!("DEBUG LOG: {}", String::from_utf8_lossy(args.at(2))));
+    cx.node.base.host.log(3, &format!("DEBUG LOG: {}", String::from_utf8_lossy(args.at(2))));
     ok(cx)
 }
 
@@ -192,12 +192,12 @@ fn active_workers(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn set_active_expire(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    cx.node.debug.active_expire.store(switch(args.at(2)), Relaxed);
+    cx.node.base.debug.active_expire.store(switch(args.at(2)), Relaxed);
     ok(cx)
 }
 
 fn pause_cron(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    cx.node.debug.cron_paused.store(switch(args.at(2)), Relaxed);
+    cx.node.base.debug.cron_paused.store(switch(args.at(2)), Relaxed);
     ok(cx)
 }
 
@@ -210,7 +210,7 @@ fn packed_threshold(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         CommandError::new("ERR argument must be a memory value bigger than 1 and smaller than 4gb"),
     )?;
     let bytes = if bytes == 0 { PACKED_THRESHOLD } else { bytes as usize };
-    cx.node.debug.quicklist_packed_threshold.store(bytes, Relaxed);
+    cx.node.base.debug.quicklist_packed_threshold.store(bytes, Relaxed);
     cx.node.publish_settings();
     ok(cx)
 }
@@ -244,7 +244,7 @@ fn reload(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             ));
         }
     }
-    if !save && cx.node.in_sync().is_on() {
+    if !save && cx.node.ha.in_sync().is_on() {
         return Err(CommandError::new(
             "FENCED In sync mode, NOSAVE would discard acknowledged writes.",
         ));
@@ -278,11 +278,11 @@ fn with_writes_held(
 }
 
 fn change_repl_id(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    let digits = cx.node.host.random_hex(ReplId::LEN);
+    let digits = cx.node.base.host.random_hex(ReplId::LEN);
     let id = ReplId::parse(digits.as_bytes())
         .ok_or(CommandError::new("ERR could not generate a random ID"))?;
     cx.node.log.change_replid(id);
-    cx.node.host.log(2, "Changing replication IDs after receiving change-repl-id");
+    cx.node.base.host.log(2, "Changing replication IDs after receiving change-repl-id");
     ok(cx)
 }
 
@@ -295,7 +295,7 @@ fn replicate(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn rewrite_force_all(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    let _one_at_a_time = lock(&cx.node.config_lock);
+    let _one_at_a_time = lock(&cx.node.base.config_lock);
     cx.node.rewrite_whole_config().map_err(|why| {
         CommandError::owned(format!(
             "ERR CONFIG-REWRITE-FORCE-ALL failed: {}",
@@ -344,7 +344,7 @@ fn stringmatch(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn skip_checksum(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    cx.node.debug.skips_checksums.store(switch(args.at(2)), Relaxed);
+    cx.node.base.debug.skips_checksums.store(switch(args.at(2)), Relaxed);
     cx.node.publish_settings();
     ok(cx)
 }
@@ -370,7 +370,7 @@ fn crash(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn load_aof(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    if cx.node.in_sync().is_on() {
+    if cx.node.ha.in_sync().is_on() {
         return Err(CommandError::new(
             "FENCED In sync mode, LOADAOF could discard acknowledged writes.",
         ));
@@ -466,8 +466,8 @@ const HELP_LINES: &[&str] = &[
 impl Node {
     /// Tells workers of a switch that their settings are made of, beside the configuration.
     pub(crate) fn publish_settings(&self) {
-        let _one_at_a_time = lock(&self.config_lock);
-        let config = self.settings.load().config.clone();
+        let _one_at_a_time = lock(&self.base.config_lock);
+        let config = self.base.settings.load().config.clone();
         self.set_config(config);
     }
 
@@ -476,7 +476,7 @@ impl Node {
         let old = self.data_host().read_config_file()?;
         let mut rewrite = Rewrite::new(&old);
         rewrite.force_all();
-        self.settings.load().config.rewrite_into(&mut rewrite, false);
+        self.base.settings.load().config.rewrite_into(&mut rewrite, false);
         self.data_host().write_config_file(&rewrite.finish())
     }
 }

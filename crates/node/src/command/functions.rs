@@ -322,7 +322,7 @@ fn stats(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
             cx.reply.array(command.len());
             command.iter().for_each(|arg| cx.reply.bulk(arg));
             cx.reply.text("duration_ms");
-            let now = cx.node.host.mono_us();
+            let now = cx.node.base.host.mono_us();
             cx.reply.integer((now.saturating_sub(running.started_us) / 1000) as i64);
         }
     }
@@ -357,9 +357,10 @@ impl Node {
         replace: bool,
         timed: bool,
     ) -> std::result::Result<String, Vec<u8>> {
-        let until = self.host.mono_us().saturating_add(LOAD_US);
-        let mut go_on = || !timed || self.host.mono_us() < until;
-        let mut log = |level: u8, line: &[u8]| self.host.log(level, &String::from_utf8_lossy(line));
+        let until = self.base.host.mono_us().saturating_add(LOAD_US);
+        let mut go_on = || !timed || self.base.host.mono_us() < until;
+        let mut log =
+            |level: u8, line: &[u8]| self.base.host.log(level, &String::from_utf8_lossy(line));
         let random = &self.scripts.random;
         self.functions_for_load(timed).load(random, source, replace, &mut go_on, &mut log)
     }
@@ -371,9 +372,11 @@ impl Node {
         policy: RestorePolicy,
         timed: bool,
     ) -> std::result::Result<(), Vec<u8>> {
-        let until = self.host.mono_us().saturating_add(LOAD_US * (sources.len() as u64).max(1));
-        let mut go_on = || !timed || self.host.mono_us() < until;
-        let mut log = |level: u8, line: &[u8]| self.host.log(level, &String::from_utf8_lossy(line));
+        let until =
+            self.base.host.mono_us().saturating_add(LOAD_US * (sources.len() as u64).max(1));
+        let mut go_on = || !timed || self.base.host.mono_us() < until;
+        let mut log =
+            |level: u8, line: &[u8]| self.base.host.log(level, &String::from_utf8_lossy(line));
         let random = &self.scripts.random;
         self.functions_for_load(timed).restore(random, sources, policy, &mut go_on, &mut log)
     }
@@ -384,7 +387,7 @@ impl Node {
         is_client: bool,
     ) -> std::sync::MutexGuard<'_, crate::exec::script::Functions> {
         let (budget, mut functions) =
-            (&self.shared_settings().memory, lock(&self.scripts.functions));
+            (&self.base.shared_settings().memory, lock(&self.scripts.functions));
         functions.growth_max = self.memory.library_growth_max(budget).filter(|_| is_client);
         functions
     }

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 
 impl Host for Node {
     fn log(&self, level: u8, line: &str) {
-        self.host.log(level, line);
+        self.base.host.log(level, line);
     }
 
     fn catalog(&self) -> &Catalog {
@@ -37,8 +37,8 @@ impl Host for Node {
     }
 
     fn edit_directives(&self, names: &[&str], edit: impl FnOnce(&mut Config)) {
-        let _one_at_a_time = lock(&self.config_lock);
-        let mut config = self.settings().config.clone();
+        let _one_at_a_time = lock(&self.base.config_lock);
+        let mut config = self.base.settings().config.clone();
         edit(&mut config);
         self.put_config(config, names);
     }
@@ -52,7 +52,12 @@ impl Node {
     /// See [`GroupSettings::start`].
     pub fn start_group_settings(&self, saved: Option<Image>) {
         let users = self.access.all().into_iter().map(|(name, user)| (name, user.show()));
-        self.group_settings.start(self, &self.shared_settings().config, users.collect(), saved);
+        self.group_settings.start(
+            self,
+            &self.base.shared_settings().config,
+            users.collect(),
+            saved,
+        );
     }
 
     /// Replaces this node's users with those of an image, for a sentinel that shares a process with a data node.
@@ -72,19 +77,19 @@ impl Node {
                 return Err(format!("the rules of '{}' are not supported", name.escape_ascii()));
             }
         }
-        let _all = self.all_keys();
+        let _all = self.base.all_keys();
         self.group_settings.install(self, image, 0).map(drop)
     }
 
     /// The users and directives in force are those of this node's files and arguments.
     pub fn note_configured(&self) {
         self.group_settings.drift().note_saved_users(self.access.lines());
-        self.group_settings.drift().note_saved_config(&self.settings().config);
+        self.group_settings.drift().note_saved_config(&self.base.settings().config);
     }
 
     /// Adds the fields of INFO server.
     pub(crate) fn drift_info(&self, out: &mut Fields) {
-        let config = (self.settings_version(), &self.shared_settings().config);
+        let config = (self.base.settings_version(), &self.base.shared_settings().config);
         self.group_settings.drift_info(
             config,
             || self.access.lines(),

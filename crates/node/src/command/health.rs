@@ -18,16 +18,6 @@ pub enum InfoAccess {
     Forbidden,
 }
 
-/// The execution times of one command.
-pub struct CommandLatency {
-    /// Its name.
-    pub command: &'static str,
-    /// Inclusive upper bounds in microseconds, each with the calls in that bucket.
-    pub buckets: Vec<(u64, u64)>,
-    /// The sum over all calls.
-    pub usec: u64,
-}
-
 impl Node {
     /// Checks a user and password from `addr`. A refusal goes to ACL LOG.
     pub fn info_access(&self, addr: &str, login: Option<(&[u8], &[u8])>) -> InfoAccess {
@@ -46,7 +36,7 @@ impl Node {
             Some(_) => (InfoAccess::Forbidden, Reason::Command, b"info"),
             None => (InfoAccess::NeedsLogin, Reason::Auth, b"AUTH"),
         };
-        let now = self.now();
+        let now = self.base.now();
         let client = ClientInfo::new(0, 0, addr.into(), "http".into(), -1, false, now.mono().0);
         self.note_incident(now, &client, name, Context::Toplevel, reason, object);
         access
@@ -54,7 +44,7 @@ impl Node {
 
     /// Why clients should not be sent here, whatever the role.
     pub fn why_unavailable(&self) -> Option<&'static str> {
-        Some(match self.role().writes() {
+        Some(match self.ha.role().writes() {
             _ if self.persistence.is_loading() => "loading",
             _ if self.cluster.routes().is_some_and(|routes| routes.down) => "cluster-down",
             Writes::Hold(Hold::Unconfirmed) => "unconfirmed",
@@ -67,17 +57,17 @@ impl Node {
 
     /// Why this master holds or refuses writes.
     pub fn why_writes_held(&self) -> Option<&'static str> {
-        if self.is_replica() {
+        if self.ha.is_replica() {
             return None;
         }
-        let now = self.now();
+        let now = self.base.now();
         Some(if let Some(why) = self.why_unavailable() {
             why
         } else if let Some(fault) = ha::DataPlane::write_fault(self) {
             fault.reason()
-        } else if self.role().writes() != Writes::Serve {
+        } else if self.ha.role().writes() != Writes::Serve {
             "switchover"
-        } else if self.paused(now.unix(), true) {
+        } else if self.ha.paused(now.unix(), true) {
             "paused"
         } else if self.has_busy_script() {
             "busy-script"
@@ -93,42 +83,12 @@ impl Node {
         self.scripts.is_busy()
     }
 
-    /// Whether a shutdown is in progress.
-    pub fn is_shutting_down(&self) -> bool {
-        self.shutdown.is_running()
-    }
-
     /// In a cluster: this node's shard ID and the fields of CLUSTER INFO.
     pub fn cluster_summary(&self) -> Option<(String, resp::info::Fields)> {
         let exceeded = self.cluster.links_exceeded.load(Relaxed);
         self.cluster.is_on().then(|| {
             self.call_cluster(|machine, _| {
                 (machine.my_shard().as_str().to_owned(), machine.info(exceeded))
-            })
-        })
-    }
-
-    /// The slow log's length, and the ID and microseconds of its newest entry.
-    pub fn slowlog_summary(&self) -> (usize, Option<(u64, u64)>) {
-        let log = lock(&self.command_logs[crate::LogKind::Slow as usize]);
-        (log.entries.len(), log.entries.front().map(|entry| (entry.id, entry.amount)))
-    }
-
-    /// The last spike of each latency event: its Unix time and milliseconds.
-    pub fn latency_spikes(&self) -> Vec<(&'static str, (i64, u64))> {
-        let monitor = lock(&self.latency);
-        let events = monitor.events.iter();
-        events.filter_map(|(name, (spikes, _))| Some((*name, *spikes.back()?))).collect()
-    }
-
-    /// The commands that have been called.
-    pub fn command_latencies(&self) -> impl Iterator<Item = CommandLatency> {
-        registry().by_index.iter().filter_map(|command| {
-            let stats = || self.stats.workers.iter().map(|worker| &worker.commands[command.index]);
-            stats().any(|stat| stat.calls.load(Relaxed) > 0).then(|| CommandLatency {
-                command: command.spec.name,
-                buckets: (0..).map(bucket_top).zip(self.stats.histogram(command.index)).collect(),
-                usec: stats().map(|stat| stat.usec.load(Relaxed)).sum(),
             })
         })
     }

@@ -1,6 +1,6 @@
 //! HOTKEYS: the keys that take the most time and traffic. Source: the replies of redis-server 8.8.
 
-use crate::base::hot_keys::{Cost, Measurement, Moment, Options};
+use crate::base::hot_keys::{Cost, Measurement, Moment, Options, moment};
 use crate::{After, Host, NodeFn};
 use cluster::{Routes, SLOTS, SlotSet};
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
@@ -23,12 +23,6 @@ const HOTKEYS: Command<NodeFn> = Command::container(
     &[&GET, &HELP, &RESET, &START, &STOP],
 );
 
-/// The clocks now.
-pub(crate) fn moment(host: &dyn Host) -> Moment {
-    let now = host.now();
-    Moment { unix_ms: now.unix().0, mono_ms: now.mono().0, cpu: host.cpu_seconds(false) }
-}
-
 const START: Command<NodeFn> = Command::new(
     CommandSpec::new("hotkeys|start", -2, Group::Server)
         .flags(ADMIN)
@@ -36,7 +30,7 @@ const START: Command<NodeFn> = Command::new(
         .doc("O(1)", "Begins to measure what each key costs.")
         .tips(TIPS),
     |cx, args| {
-        let (hot, now) = (&cx.node.hot_keys, moment(cx.node.host()));
+        let (hot, now) = (&cx.node.base.hot_keys, moment(&*cx.node.base.host));
         if hot.at(now).as_ref().is_some_and(|it| it.ended.is_none()) {
             return Err(RUNNING);
         }
@@ -134,11 +128,11 @@ const GET: Command<NodeFn> = Command::new(
         .doc("O(n) for the n keys that are tracked", "Lists the most expensive keys.")
         .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"]),
     |cx, _| {
-        let (routes, now) = (cx.node.cluster.routes(), moment(cx.node.host()));
+        let (routes, now) = (cx.node.cluster.routes(), moment(&*cx.node.base.host));
         let own = (0..SLOTS).filter(|&slot| routes.as_ref().is_none_or(|it| it.is_of_shard(slot)));
         let own = SlotSet::from_iter(own);
         let is_merged = cx.session.info.databases.has_shards() && !cx.in_exec;
-        match &*cx.node.hot_keys.at(now) {
+        match &*cx.node.base.hot_keys.at(now) {
             Some(measured) => report(cx.reply, measured, now, &own, is_merged),
             None => cx.reply.null(),
         }
@@ -207,7 +201,7 @@ const STOP: Command<NodeFn> = Command::new(
         .doc("O(1)", "Ends the measurement, and keeps its results.")
         .tips(TIPS),
     |cx, _| {
-        match cx.node.hot_keys.stop(moment(cx.node.host())) {
+        match cx.node.base.hot_keys.stop(moment(&*cx.node.base.host)) {
             true => cx.reply.ok(),
             false => cx.reply.null(),
         }
@@ -222,7 +216,7 @@ const RESET: Command<NodeFn> = Command::new(
         .doc("O(n) for the n keys that are tracked", "Frees the results of an ended measurement.")
         .tips(TIPS),
     |cx, _| {
-        if !cx.node.hot_keys.reset(moment(cx.node.host())) {
+        if !cx.node.base.hot_keys.reset(moment(&*cx.node.base.host)) {
             return Err(CommandError::new(
                 "ERR hotkey tracking session in progress, stop tracking first",
             ));

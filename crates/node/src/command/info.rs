@@ -1,5 +1,6 @@
 //! INFO: chooses sections of the node's [`Status`] and renders them.
 
+use crate::base::hot_keys::moment;
 use crate::command::status::{KeyspaceWalk, Source, Status};
 use crate::{After, NodeCtx, NodeFn};
 use commands::{AclCategories, Command, CommandSpec, Flags, Group};
@@ -39,7 +40,7 @@ fn text(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> String {
         now: cx.worker.now,
         client: Some(&client),
         walk: KeyspaceWalk::default(),
-        used_memory: node.host.used_memory(),
+        used_memory: node.base.host.used_memory(),
     };
     let mut status = Status::collect(source, wanted, || KeyspaceWalk::new(cx));
     if sentinel.is_none() && asked("keysizes") {
@@ -47,7 +48,7 @@ fn text(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> String {
     }
     if sentinel.is_none() && asked("hotkeys") {
         let mut fields = resp::info::Fields::default();
-        if let Some(measured) = &*node.hot_keys.at(super::hot_keys::moment(node.host())) {
+        if let Some(measured) = &*node.base.hot_keys.at(moment(&*node.base.host)) {
             fields.add("hotkeys-tracking-active", measured.ended.is_none());
         }
         status.sections.push(("Hotkeys", fields));

@@ -33,7 +33,7 @@ const LATEST: Command<NodeFn> = Command::new(
         .doc("O(1)", "Shows the latest spike of every event.")
         .tips(REPORT),
     |cx, _| {
-        let monitor = lock(&cx.node.latency);
+        let monitor = lock(&cx.node.base.latency);
         cx.reply.array(monitor.events.len());
         for (name, (samples, max)) in &monitor.events {
             let (time, ms) = samples.back().copied().unwrap_or_default();
@@ -70,7 +70,7 @@ struct Spikes {
 }
 
 fn spikes(cx: &NodeCtx<'_, '_>, event: &[u8]) -> Option<(&'static str, Spikes)> {
-    let monitor = lock(&cx.node.latency);
+    let monitor = lock(&cx.node.base.latency);
     let found = monitor.events.iter().find(|(name, _)| name.as_bytes() == event);
     found.map(|(name, (samples, max))| {
         (*name, Spikes { samples: samples.iter().copied().collect(), max: *max })
@@ -83,7 +83,7 @@ const RESET: Command<NodeFn> = Command::new(
         .doc("O(1)", "Forgets the spikes of all events, or of some.")
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"]),
     |cx, args| {
-        let mut monitor = lock(&cx.node.latency);
+        let mut monitor = lock(&cx.node.base.latency);
         let before = monitor.events.len();
         monitor.events.retain(|name, _| {
             args.len() > 2 && !args.tail(2).iter().any(|event| event == name.as_bytes())
@@ -174,7 +174,7 @@ const DOCTOR: Command<NodeFn> = Command::new(
 
 fn diagnosis(cx: &NodeCtx<'_, '_>) -> String {
     let config = &cx.worker.settings.config;
-    let all: Vec<(&str, Spikes)> = lock(&cx.node.latency)
+    let all: Vec<(&str, Spikes)> = lock(&cx.node.base.latency)
         .events
         .iter()
         .map(|(name, (samples, max))| {
@@ -250,7 +250,7 @@ fn histogram(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let mark = cx.reply.mark();
     let mut shown = 0;
     for command in commands {
-        let buckets = cx.node.stats.histogram(command.index);
+        let buckets = cx.node.base.stats.histogram(command.index);
         if buckets.iter().any(|&count| count > 0) {
             distribution(cx.reply, command.spec.name, &buckets);
             shown += 1;

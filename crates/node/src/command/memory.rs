@@ -196,7 +196,7 @@ fn diagnosis(report: &MemoryReport) -> String {
 const MALLOC_STATS: Command<NodeFn> = Command::new(
     spec("memory|malloc-stats", 2).doc(SLOW, "Shows jemalloc's statistics.").tips(REPORT),
     |cx, _| {
-        let facts = cx.node.host.memory();
+        let facts = cx.node.base.host.memory();
         let (name, (allocated, active, resident)) = (facts.allocator_name, facts.allocator);
         let text = format!("{name}: allocated {allocated} active {active} resident {resident}\n");
         cx.reply.verbatim("txt", text.as_bytes());
@@ -209,7 +209,7 @@ const PURGE: Command<NodeFn> = Command::new(
         .doc(SLOW, "Gives unused memory back to the system.")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
     |cx, _| {
-        cx.node.host.purge_memory();
+        cx.node.base.host.purge_memory();
         cx.reply.ok();
         Ok(After::Done)
     },

@@ -2,8 +2,10 @@
 //!
 //! Source: redis 7.0 `cluster.c:migrateCommand`, and its replies.
 
-use crate::exec::key_migration::{Answer, Arrived, Broken, Delivery, Parcel, Sent};
-use crate::{After, NodeCtx, NodeFn};
+use crate::{
+    After, Answer, Broken, Delivery, NodeCtx, NodeFn, Parcel, exec::key_migration::Arrived,
+    exec::key_migration::Sent,
+};
 use commands::{
     AclCategories, Begin, Command, CommandError, CommandSpec, Find, Flags, Group, KeyFlags,
     KeyList, KeySpec, at,
@@ -177,7 +179,7 @@ fn migrate(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result<After, CommandEr
         return Ok(After::Done);
     }
     let parcel = order.parcel(commands);
-    if cx.in_exec || cx.worker.index >= cx.node.mailboxes.len() {
+    if cx.in_exec || cx.worker.index >= cx.node.base.mailboxes.len() {
         // A transaction, or a script, is one step: everybody who needs its keys waits.
         let delivery = cx.node.data_host().send_keys_and_wait(parcel);
         return settle(cx, &order, &keys, delivery);

@@ -192,7 +192,7 @@ pub fn leave_shard(session: &mut Session, channel: &[u8]) -> Option<Vec<u8>> {
 /// What was published before a subscription ended goes out before the answer that says so: a
 /// client that has left subscriber mode would take it for the reply to its next command.
 pub(crate) fn take_pushes(node: &Node, session: &mut Session) {
-    if let Some(mailbox) = node.mailboxes.get(session.info.worker()) {
+    if let Some(mailbox) = node.base.mailboxes.get(session.info.worker()) {
         let pushed = mailbox.take_pushes(session.id());
         session.pushes.extend_from_slice(&pushed);
     }
@@ -240,7 +240,7 @@ fn publish(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             .ha()
             .role_input(role::Input::SentinelSeen { is_direct: cx.session.info.is_sentinel() });
         // A pause and the check after a stall let hellos through, but nothing may be added to the log.
-        if cx.node.paused(cx.worker.now.unix(), true) || cx.node.in_sync().is_waking() {
+        if cx.node.ha.paused(cx.worker.now.unix(), true) || cx.node.ha.in_sync().is_waking() {
             return send(cx, args, false).map(|_| After::Done);
         }
     }
@@ -291,7 +291,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     }
     cx.worker.has_published = true;
     let is_logged = caller.is_replay()
-        || (node.records() && !node.is_replica() && cx.worker.targets != Targets::NONE);
+        || (node.records() && !node.ha.is_replica() && cx.worker.targets != Targets::NONE);
     let audience = match is_logged && replay::is_numbered_message(node, channel) {
         true => Audience::Unnumbered,
         false => Audience::All,
@@ -309,7 +309,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     cx.reply.count(receivers);
     if receivers > 0 {
         // Or a slow disk would let messages pile up until their listeners are dropped.
-        if channel != HELLO_CHANNEL || !cx.node.in_sync().is_on() {
+        if channel != HELLO_CHANNEL || !cx.node.ha.in_sync().is_on() {
             cx.node.wait_as_push(cx.worker);
         }
         cx.worker.pushed_bytes += args.encoded_len();

@@ -63,7 +63,7 @@ impl Node {
     /// Goes on with the pass that a scrape has begun, if any.
     pub fn search_queues(&self) {
         if let Ok(mut search) = self.queue_watch.0.try_lock() {
-            let (now, gives_up) = (self.now(), || self.has_busy_script());
+            let (now, gives_up) = (self.base.now(), || self.has_busy_script());
             let mut store = Local { space: &self.keyspace, now: now.unix().0, gives_up: &gives_up };
             // The next round tries again.
             _ = search.step(&mut store, now.mono().0);
@@ -75,15 +75,15 @@ impl Node {
         if self.persistence.is_loading() {
             return None;
         }
-        let (now, gives_up) = (self.now(), || self.has_busy_script());
+        let (now, gives_up) = (self.base.now(), || self.has_busy_script());
         let mut store = Local { space: &self.keyspace, now: now.unix().0, gives_up: &gives_up };
         let waiters = self.queue_waiters();
         let mut search = lock(&self.queue_watch.0);
-        search.detector.set_patterns(&self.settings().config.queue_keys);
+        search.detector.set_patterns(&self.base.settings().config.queue_keys);
         search.detector.see_waiters(&mut store, waiters.keys()).ok()?;
         search.pass.get_or_insert_default();
         search.step(&mut store, now.mono().0).ok()?;
-        if self.is_replica() {
+        if self.ha.is_replica() {
             return None;
         }
         let routes = self.cluster.routes();

@@ -54,7 +54,7 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let now = cx.worker.now.mono();
     let who =
         cx.session.info.line(now.0, if args.is(0, "slaveof") { "slaveof" } else { "replicaof" });
-    cx.node.role().ask(RoleMachine::check_replicaof).map_err(CommandError::new)?;
+    cx.node.ha.role().ask(RoleMachine::check_replicaof).map_err(CommandError::new)?;
     let (id, is_sentinel) = (cx.session.id(), cx.session.info.is_sentinel());
     if args.is(1, "no") && args.is(2, "one") {
         cx.node
@@ -62,7 +62,7 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             .check_replicaof_in_sync_mode(id, is_sentinel, None)
             .map_err(CommandError::new)?;
         // A sentinel may have chosen by an INFO reply from before the fault. An operator may insist.
-        if is_sentinel && cx.node.repl().link().fault().is_some() {
+        if is_sentinel && cx.node.ha.repl().link().fault().is_some() {
             return Err(FAULTED);
         }
         let input = if is_sentinel { Input::Chosen } else { Input::ReplicaOfNoOne };
@@ -159,7 +159,8 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         }
         let info = std::sync::Arc::clone(&cx.session.info);
         let peer_ip = peer_ip(info.peer(), info.unix);
-        let by_gateway = || peer_ip.parse().is_ok_and(|ip| cx.node.host.gateways().contains(&ip));
+        let by_gateway =
+            || peer_ip.parse().is_ok_and(|ip| cx.node.base.host.gateways().contains(&ip));
         let input = MasterInput::Replconf {
             conn: ConnId(info.id),
             peer_ip,
@@ -267,10 +268,10 @@ pub const SYNC: Command<NodeFn> = Command::new(
 
 fn sync(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let asks_to_take_over = args.len() > 3 && args.is(0, "psync") && args.is(3, "failover");
-    if !asks_to_take_over || cx.node.repl().master().is_replica(ConnId(cx.session.id())) {
+    if !asks_to_take_over || cx.node.ha.repl().master().is_replica(ConnId(cx.session.id())) {
         return attach(cx, args);
     }
-    if cx.node.repl().link().fault().is_some() {
+    if cx.node.ha.repl().link().fault().is_some() {
         return Err(FAULTED);
     }
     let (node, now) = (cx.node, cx.worker.now.mono());
@@ -293,6 +294,7 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let info = std::sync::Arc::clone(&cx.session.info);
     if cx.session.handshake.greeted_with.is_some() {
         cx.node
+            .ha
             .repl()
             .master()
             .share_settings_with(ConnId(info.id), peer_ip(info.peer(), info.unix));
@@ -315,8 +317,8 @@ fn feed(cx: &mut NodeCtx<'_, '_>, input: MasterInput<'_>) -> Result {
     // From here on the machine wants to know of this connection's end and of its newlines.
     cx.session.is_replica = true;
     let id = cx.session.id();
-    let close = cx.node.master_input(cx.worker.now.mono(), input, Some((id, cx.reply)));
-    let attached = cx.node.repl().master().is_replica(ConnId(id));
+    let close = cx.node.ha().master_input(cx.worker.now.mono(), input, Some((id, cx.reply)));
+    let attached = cx.node.ha.repl().master().is_replica(ConnId(id));
     cx.session.info.replica.store(attached, Ordering::Relaxed);
     cx.node.open_gate();
     Ok(if close { After::Close } else { After::Done })
@@ -368,7 +370,7 @@ pub const WAIT: Command<NodeFn> = Command::new(
 
 /// Source: redis 7.0 `replication.c:waitCommand`.
 fn wait(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    if cx.node.is_replica() {
+    if cx.node.ha.is_replica() {
         return Err(CommandError::new(
             "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is \
              configured to be writable (which is not the default) writes to replicas are just local and are not propagated.",
@@ -405,7 +407,7 @@ fn waitaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         .and_then(|replicas| usize::try_from(replicas).ok())
         .ok_or(CommandError::new("ERR value is out of range, must be positive"))?;
     let until = timeout_ms(args.at(3), cx.worker.now.unix())?;
-    if cx.node.is_replica() {
+    if cx.node.ha.is_replica() {
         return Err(CommandError::new(
             "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just \
              local and are not propagated.",
@@ -420,16 +422,16 @@ fn waitaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 /// Answers at once if it can, or makes the connection wait, for ever if no moment is given.
 fn wait_for(cx: &mut NodeCtx<'_, '_>, policy: Policy, until: Option<UnixMs>) -> Result {
     let position = cx.session.last_write;
-    let progress = cx.node.commit().check(policy, position);
+    let progress = cx.node.ha.commit().check(policy, position);
     if progress.released || cx.in_exec {
         cx.node.durability_reply(cx.reply, policy, position, progress);
         return Ok(After::Done);
     }
     let ticket = cx.node.block_on_durability(cx.worker, cx.session, policy, until);
-    cx.node.master_input(cx.worker.now.mono(), MasterInput::RequestAcks, None);
+    cx.node.ha().master_input(cx.worker.now.mono(), MasterInput::RequestAcks, None);
     cx.worker.log_grew = true;
     // No stripe is held: a change of the role may have ended all waits just before this one began.
-    if let Some(blocked) = cx.node.blocking.get(ticket).filter(|_| cx.node.is_replica()) {
+    if let Some(blocked) = cx.node.blocking.get(ticket).filter(|_| cx.node.ha.is_replica()) {
         cx.node.end_wait(&blocked, crate::exec::block::EndWait::Role);
     }
     // An acknowledgement may have come between the look and the wait, or the file's end.
@@ -453,7 +455,7 @@ fn failover(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));
     }
-    let now = cx.node.host.now();
+    let now = cx.node.base.host.now();
     if args.len() == 2 && args.is(1, "abort") {
         if !cx.node.ha().abort_failover("Failover manually aborted") {
             return Err(CommandError::new("ERR No failover in progress."));

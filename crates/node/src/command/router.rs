@@ -70,7 +70,7 @@ pub(crate) fn lineage(
 }
 
 fn run_name(node: &Node) -> &str {
-    &node.run_id[..node.run_id.len().min(RUN_BYTES)]
+    &node.base.run_id[..node.base.run_id.len().min(RUN_BYTES)]
 }
 
 impl<'a> Call<'a> {
@@ -172,7 +172,7 @@ impl<'a> Call<'a> {
         let dismissal = earlier.and_then(|id| node.replay.dismissal(node, id));
         let has_clock = node.shard_group.is_on() || !node.cluster.is_on();
         self.reply.array(6 + 3 * usize::from(has_clock));
-        self.reply.text(if node.in_sync().is_on() { "sync" } else { "async" });
+        self.reply.text(if node.ha.in_sync().is_on() { "sync" } else { "async" });
         self.reply.text(shard.as_ref().map_or("", |shard| shard.as_str()));
         self.reply.text(&format!("{run}{}", self.session.id()));
         self.reply.integer(dismissal.is_some().into());
@@ -181,7 +181,7 @@ impl<'a> Call<'a> {
         if has_clock {
             self.reply.integer(self.worker.now.mono().0 as i64);
             self.reply.integer((dismissal == Some(replay::Dismissal::Killed)).into());
-            self.reply.integer(node.in_sync().is_on().into());
+            self.reply.integer(node.ha.in_sync().is_on().into());
         }
         Ok(Next::Continue)
     }
@@ -297,13 +297,13 @@ impl<'a> Call<'a> {
         {
             return Err(CommandError::owned(node.ha.sync_refusal()));
         }
-        if node.role().is_paused()
-            || (needs != Needs::Reads && node.paused(self.worker.now.unix(), true))
+        if node.ha.role().is_paused()
+            || (needs != Needs::Reads && node.ha.paused(self.worker.now.unix(), true))
         {
             return Ok(Next::Hold(HoldReason::Pause));
         }
-        if node.in_sync().is_on() {
-            node.in_sync().add_write(
+        if node.ha.in_sync().is_on() {
+            node.ha.in_sync().add_write(
                 &mut self.worker.needs.copies,
                 &node.log,
                 self.worker.now.mono().0,
@@ -344,7 +344,7 @@ impl<'a> Call<'a> {
     fn inherit(self, wanted: &[u8]) -> Result {
         self.while_serving(Needs::Reads, |call| {
             let holds = match call.node.ha.appointment() {
-                _ if !call.node.in_sync().is_on() => false,
+                _ if !call.node.ha.in_sync().is_on() => false,
                 None => return Err(BEGINNING),
                 Some(own) if wanted.is_empty() => own.loss_epoch == 0,
                 Some(own) => lineage(own).as_bytes() == wanted,
@@ -358,7 +358,8 @@ impl<'a> Call<'a> {
     }
 
     fn keeps_messages(&self) -> bool {
-        self.node.in_sync().is_on() && (!self.node.cluster.is_on() || self.node.shard_group.is_on())
+        self.node.ha.in_sync().is_on()
+            && (!self.node.cluster.is_on() || self.node.shard_group.is_on())
     }
 
     /// `SUBSCRIBER` withholds logged messages until LISTEN, so that subscriptions can be restored in between.

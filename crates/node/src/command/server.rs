@@ -133,7 +133,7 @@ fn shutdown(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     // First in line, then the news: it may fail at once.
     cx.node.block_on_shutdown(cx.worker, cx.session);
-    cx.node.control.shutdown(how);
+    cx.node.base.control.shutdown(how);
     Ok(After::Blocked)
 }
 
@@ -189,7 +189,7 @@ const CONFIG_GET: Command<NodeFn> = Command::new(
         .doc("O(n) for n directives", "Reads directives."),
     |cx, args| {
         let patterns: Vec<&[u8]> = args.iter().skip(2).collect();
-        let found = cx.node.settings.load().config.get(&patterns);
+        let found = cx.node.base.settings.load().config.get(&patterns);
         cx.reply.map(found.len());
         for (name, value) in &found {
             cx.reply.bulk(name);
@@ -226,7 +226,7 @@ fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 /// What this client may set at this moment.
 pub(crate) fn set_rules(cx: &NodeCtx<'_, '_>) -> SetRules {
     let (allowed, state) =
-        (cx.node.settings().config.enable_protected_configs, &cx.node.persistence);
+        (cx.node.base.settings().config.enable_protected_configs, &cx.node.persistence);
     SetRules {
         protected_allowed: crate::exec::command_allowed(allowed, cx.session),
         loading: state.is_loading() || state.is_async_loading(),
@@ -240,8 +240,8 @@ impl Node {
         words: &[&[u8]],
         rules: SetRules,
     ) -> std::result::Result<(), CommandError> {
-        let _one_at_a_time = lock(&self.config_lock);
-        let old = self.settings.load_full();
+        let _one_at_a_time = lock(&self.base.config_lock);
+        let old = self.base.settings.load_full();
         let mut prepared = old
             .config
             .prepare_set(words, rules)
@@ -275,11 +275,13 @@ impl Node {
         }
         for change in &prepared.changes {
             let name = change.directive.name;
-            if let Err(reason) = self.control.config_changed(&old.config, &prepared.config, name) {
+            if let Err(reason) =
+                self.base.control.config_changed(&old.config, &prepared.config, name)
+            {
                 // What was applied before this one is taken back.
                 for undone in prepared.changes.iter().take_while(|c| c.directive.name != name) {
                     // The old value was in force a moment ago.
-                    let _ = self.control.config_changed(
+                    let _ = self.base.control.config_changed(
                         &prepared.config,
                         &old.config,
                         undone.directive.name,
@@ -303,12 +305,12 @@ impl Node {
     /// Puts a configuration in force in which these directives have changed. The caller has `config_lock`.
     pub(crate) fn put_config(&self, config: Config, names: &[&str]) {
         self.set_config(config);
-        let (config, now) = (&self.settings.load().config, self.now().mono());
+        let (config, now) = (&self.base.settings.load().config, self.base.now().mono());
         for (kind, _) in crate::LogKind::ALL {
-            lock(&self.command_logs[kind as usize]).entries.truncate(kind.max_len(config));
+            lock(&self.base.command_logs[kind as usize]).entries.truncate(kind.max_len(config));
         }
-        self.repl().master().set_options(now, crate::master_options(config));
-        self.repl().link().set_options(crate::replica_options(config));
+        self.ha.repl().master().set_options(now, crate::master_options(config));
+        self.ha.repl().link().set_options(crate::replica_options(config));
         self.ha().refresh_good_replicas(now);
         if names.iter().any(|name| name.starts_with("cluster-")) && config.cluster_enabled {
             // Who has set an address sees it in the next reply.
@@ -318,7 +320,7 @@ impl Node {
         if names.iter().any(|name| matches!(*name, "appendonly" | "appendfsync")) {
             self.set_file_gate();
         }
-        self.repl().wake_driver();
+        self.ha.repl().wake_driver();
     }
 }
 
@@ -339,7 +341,7 @@ const CONFIG_REWRITE: Command<NodeFn> = Command::new(
         .since("2.8.0")
         .doc("O(1)", "Writes the configuration into its file."),
     |cx, _| {
-        let one_at_a_time = lock(&cx.node.config_lock);
+        let one_at_a_time = lock(&cx.node.base.config_lock);
         let rewritten = cx.node.rewrite_config();
         drop(one_at_a_time);
         // A node without a usable file still records its role.
@@ -359,7 +361,7 @@ const CONFIG_RESETSTAT: Command<NodeFn> = Command::new(
         .since("2.0.0")
         .doc("O(1)", "Sets the counters of INFO to zero."),
     |cx, _| {
-        cx.node.stats.reset();
+        cx.node.base.stats.reset();
         cx.node.cluster.slot_stats.reset();
         cx.node.client_memory.evicted.store(0, Ordering::Relaxed);
         cx.node.persistence.reset_stats();
@@ -367,7 +369,7 @@ const CONFIG_RESETSTAT: Command<NodeFn> = Command::new(
         cx.node.eviction.reset_exceeded(cx.worker.now.mono_us);
         cx.node.memory.defrag.reset(cx.worker.now.mono_us);
         cx.node.scripts.reset_stats();
-        cx.node.repl().master().reset_stats();
+        cx.node.ha.repl().master().reset_stats();
         cx.keys.each_stripe(keyspace::StripeData::reset_stats);
         cx.reply.ok();
         Ok(After::Done)
@@ -402,7 +404,7 @@ impl Node {
     /// Writes the configuration in force into its file.
     pub fn rewrite_config(&self) -> std::result::Result<(), String> {
         let old = self.data_host().read_config_file()?;
-        let config = &self.settings.load().config;
+        let config = &self.base.settings.load().config;
         // With a file of their own, users have no place in this one.
         let users = match config.aclfile.non_empty() {
             Some(_) => Vec::new(),
@@ -415,11 +417,11 @@ impl Node {
                 if config.aclfile.non_empty().is_none() {
                     self.group_settings.drift().note_saved_users(users);
                 }
-                self.host.log(2, "CONFIG REWRITE executed with success.");
+                self.base.host.log(2, "CONFIG REWRITE executed with success.");
                 Ok(())
             }
             Err(why) => {
-                self.host.log(3, &format!("CONFIG REWRITE failed: {why}"));
+                self.base.host.log(3, &format!("CONFIG REWRITE failed: {why}"));
                 Err(format!("ERR Rewriting config file: {why}"))
             }
         }

@@ -53,21 +53,25 @@ fn kind(args: &Args<'_>, at: usize) -> Result<LogKind> {
 }
 
 fn len(cx: &mut NodeCtx<'_, '_>, kind: LogKind) -> Result {
-    let len = lock(&cx.node.command_logs[kind as usize]).entries.len();
+    let len = lock(&cx.node.base.command_logs[kind as usize]).entries.len();
     cx.reply.count(len);
     Ok(After::Done)
 }
 
 fn reset(cx: &mut NodeCtx<'_, '_>, kind: LogKind) -> Result {
-    lock(&cx.node.command_logs[kind as usize]).entries.clear();
+    lock(&cx.node.base.command_logs[kind as usize]).entries.clear();
     cx.reply.ok();
     Ok(After::Done)
 }
 
 fn list(cx: &mut NodeCtx<'_, '_>, count: usize, kind: LogKind) -> Result {
     // The entries are few and short: copying them keeps the lock short.
-    let entries: Vec<LogEntry> =
-        lock(&cx.node.command_logs[kind as usize]).entries.iter().take(count).cloned().collect();
+    let entries: Vec<LogEntry> = lock(&cx.node.base.command_logs[kind as usize])
+        .entries
+        .iter()
+        .take(count)
+        .cloned()
+        .collect();
     cx.reply.array(entries.len());
     for entry in &entries {
         cx.reply.array(6);

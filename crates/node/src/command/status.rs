@@ -95,21 +95,21 @@ impl Status {
 }
 
 fn server(src: &Source<'_>, out: &mut Fields) {
-    let facts = src.node.host.facts();
+    let facts = src.node.base.host.facts();
     let now = src.now;
     let config = src.config;
-    let uptime = (now.unix().secs() - src.node.started).max(0);
+    let uptime = (now.unix().secs() - src.node.base.started).max(0);
     let version = env!("CARGO_PKG_VERSION");
     out.add("redis_version", REDIS_VERSION);
     out.add("redoubt_version", version);
     let (origin, is_isolated, identity) =
-        src.node.role().ask(|role| (role.origin(), role.is_isolated(), role.identity().clone()));
+        src.node.ha.role().ask(|role| (role.origin(), role.is_isolated(), role.identity().clone()));
     for (name, applies) in [
         ("redoubt_started_empty", origin == Some(role::Origin::StartedEmpty)),
         ("redoubt_promoted", origin.is_some_and(role::Origin::was_replica)),
         ("redoubt_took_over", origin == Some(role::Origin::TookOver)),
         ("redoubt_isolated", is_isolated),
-        ("redoubt_replaced", src.node.role().is_replaced()),
+        ("redoubt_replaced", src.node.ha.role().is_replaced()),
     ] {
         if applies {
             out.add(name, 1);
@@ -140,7 +140,7 @@ fn server(src: &Source<'_>, out: &mut Fields) {
     out.add("gcc_version", "0.0.0");
     out.add("process_id", facts.pid);
     out.add("process_supervised", facts.supervised);
-    out.add("run_id", &src.node.run_id);
+    out.add("run_id", &src.node.base.run_id);
     out.add("tcp_port", if config.port != 0 { config.port } else { config.tls_port });
     out.add("server_time_usec", now.unix_us);
     out.add("uptime_in_seconds", uptime);
@@ -150,12 +150,12 @@ fn server(src: &Source<'_>, out: &mut Fields) {
     out.add("lru_clock", keyspace::lru_clock(now.unix()));
     out.add("executable", &facts.executable);
     out.add("config_file", &facts.config_file);
-    out.add("io_threads_active", src.node.mailboxes.len() > 1);
+    out.add("io_threads_active", src.node.base.mailboxes.len() > 1);
     out.add("availability_zone", config.availability_zone.to_str().replace(char::is_control, " "));
     listeners(out, config);
     src.node.drift_info(out);
     src.node.shard_group.info(out);
-    if let Some(ms) = src.node.shutdown.ms_left(src.now.mono()) {
+    if let Some(ms) = src.node.base.shutdown.ms_left(src.now.mono()) {
         out.add("shutdown_in_milliseconds", ms);
     }
 }
@@ -326,7 +326,7 @@ fn replication(src: &Source<'_>, out: &mut Fields) {
 }
 
 fn cpu(src: &Source<'_>, out: &mut Fields) {
-    let [process, thread] = [false, true].map(|thread| src.node.host.cpu_seconds(thread));
+    let [process, thread] = [false, true].map(|thread| src.node.base.host.cpu_seconds(thread));
     let mut seconds = |name: &'static str, value: f64| out.add(name, Value::Float(value, 6));
     seconds("used_cpu_sys", process.0);
     seconds("used_cpu_user", process.1);
@@ -365,14 +365,14 @@ fn keyspace(src: &Source<'_>, out: &mut Fields) {
 impl Node {
     /// Collects the sections whose names are `wanted`. Call it without stripe locks.
     pub fn status(&self, wanted: impl Fn(&str) -> bool) -> Status {
-        let (now, config) = (self.host.now(), &self.settings.load_full().config);
+        let (now, config) = (self.base.host.now(), &self.base.settings.load_full().config);
         let source = Source {
             node: self,
             config,
             now,
             client: None,
             walk: KeyspaceWalk::default(),
-            used_memory: self.host.used_memory(),
+            used_memory: self.base.host.used_memory(),
         };
         Status::collect(source, wanted, || {
             let mut held = self.keyspace.hold(StripeMask::default());
@@ -382,7 +382,7 @@ impl Node {
 
     /// Adds a sample of the counters behind `instantaneous_…`; call it ten times a second.
     pub fn sample_rates(&self) {
-        let stats = &self.stats;
+        let stats = &self.base.stats;
         let counters = [
             stats.sum(|worker| &worker.total_commands),
             stats.sum(|worker| &worker.net_input),
@@ -392,6 +392,6 @@ impl Node {
             stats.sum(|worker| &worker.cycles),
             stats.sum(|worker| &worker.cycle_usec),
         ];
-        crate::lock(&stats.rates).sample(self.host.now().mono_us, counters);
+        crate::lock(&stats.rates).sample(self.base.host.now().mono_us, counters);
     }
 }

@@ -17,7 +17,7 @@ impl Node {
     /// Counts the error with which a command has ended, unless a script's call of a command has done so.
     pub(super) fn count_failure(&self, worker: &mut Worker, error: &CommandError) {
         if !std::mem::take(&mut worker.error_counted) {
-            self.stats.count_error(error.text());
+            self.base.stats.count_error(error.text());
         }
     }
 
@@ -33,7 +33,7 @@ impl Node {
             _ if before.is_multiple_of(TIMED_ONE_IN) => TIMED_ONE_IN,
             _ => return None,
         };
-        Some(Timing { start_us: self.host.mono_us(), stands_for })
+        Some(Timing { start_us: self.base.host.mono_us(), stands_for })
     }
 
     /// Statistics, the logs of commands and the latency monitor. Moves the worker's clock on.
@@ -46,7 +46,7 @@ impl Node {
         start_us: u64,
         (failed, reply_bytes): (bool, usize),
     ) {
-        let now = worker.now.moved_to(self.host.mono_us());
+        let now = worker.now.moved_to(self.base.host.mono_us());
         worker.now = now;
         // CONFIG SET is judged by what it has set.
         worker.follow_settings(self);
@@ -71,7 +71,7 @@ impl Node {
         }
         if !matches!(session.blocked_on(), Some(BlockedOn::Keys(_))) {
             self.log_if_notable(worker, session, command, args, (usec, reply_bytes));
-            if self.hot_keys.is_running() {
+            if self.base.hot_keys.is_running() {
                 self.charge_keys(worker, command, args, (usec, reply_bytes));
             }
         }
@@ -79,7 +79,7 @@ impl Node {
         if config.latency_monitor_threshold > 0 {
             let event =
                 if command.spec.flags.contains(Flags::FAST) { "fast-command" } else { "command" };
-            self.note_latency(config.latency_monitor_threshold, event, usec, now.unix());
+            self.base.note_latency(config.latency_monitor_threshold, event, usec, now.unix());
         }
     }
 
@@ -108,7 +108,7 @@ impl Node {
             let (args, took) = (args.as_args(), (usec, answer.len()));
             self.log_if_notable(worker, session, command, &args, took);
             let has_timed_out = matches!(answer, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
-            if self.hot_keys.is_running() && !has_timed_out {
+            if self.base.hot_keys.is_running() && !has_timed_out {
                 self.charge_keys(worker, command, &args, took);
             }
         }
@@ -156,7 +156,7 @@ impl Node {
         }
         let name = lock(&session.info.names).name.clone();
         let (max, shown) = (kind.max_len(&worker.settings.config), self.short_args(command, args));
-        let mut log = lock(&self.command_logs[kind as usize]);
+        let mut log = lock(&self.base.command_logs[kind as usize]);
         log.add(max, started(worker.now, usec), amount, shown, &session.info.addr, &name);
     }
 
@@ -182,7 +182,7 @@ impl Node {
         (usec, now): (u64, Now),
     ) {
         let (max, shown) = (LogKind::Slow.max_len(config), self.short_args(command, args));
-        lock(&self.command_logs[LogKind::Slow as usize]).add(
+        lock(&self.base.command_logs[LogKind::Slow as usize]).add(
             max,
             started(now, usec),
             usec,
@@ -204,7 +204,7 @@ impl Node {
         let found = found.iter().filter(|(_, flags)| !flags.contains(KeyFlags::NOT_KEY));
         let keys: smallvec::SmallVec<[&[u8]; 4]> = found.map(|&(at, _)| args.at(at)).collect();
         let cost = Cost { usec, bytes: (args.encoded_len() + reply_bytes) as u64 };
-        self.hot_keys.note(&keys, cost, worker.rng.next_u64());
+        self.base.hot_keys.note(&keys, cost, worker.rng.next_u64());
     }
 
     pub(super) fn tell_monitors(

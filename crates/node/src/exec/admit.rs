@@ -64,7 +64,7 @@ impl Node {
         if let Some(error) = self.redirect(worker, session, command, args) {
             return Admission::Refuse(error);
         }
-        let replica = self.is_replica();
+        let replica = self.ha.is_replica();
         let flags = self.judged_flags(worker, session, command, args);
         if let Some(error) = self.refuse_router(&session.info, flags) {
             return Admission::Refuse(error);
@@ -74,7 +74,7 @@ impl Node {
         }
         if let Some(error) = self.send_to_master(&session.info, flags) {
             // Whether this node stays a replica is told in a moment.
-            let held = self.role().is_handing_over();
+            let held = self.ha.role().is_handing_over();
             return if held {
                 Admission::Held(HoldReason::Role(role::Hold::HandingOver))
             } else {
@@ -133,7 +133,7 @@ impl Node {
             return Admission::Held(HoldReason::AofBase);
         }
         if is_write && replica && config.replica_read_only {
-            if self.role().is_handing_over() {
+            if self.ha.role().is_handing_over() {
                 // Whether this node stays a replica is told in a moment; then its master may run it.
                 return Admission::Held(HoldReason::Role(role::Hold::HandingOver));
             }
@@ -169,11 +169,11 @@ impl Node {
             )));
         }
         if replica
-            && !self.repl().is_link_up()
+            && !self.ha.repl().is_link_up()
             && !config.replica_serve_stale_data
             && !flags.contains(Flags::STALE)
             // INFO and ROLE know it a moment sooner.
-            && self.repl().link().link_state() != replication::LinkState::Connected
+            && self.ha.repl().link().link_state() != replication::LinkState::Connected
         {
             return Admission::refuse(
                 "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
@@ -211,12 +211,12 @@ impl Node {
         if replica && may_replicate && session.is_forwarded {
             return Admission::Held(HoldReason::Forward);
         }
-        if self.in_sync().is_on() {
+        if self.ha.in_sync().is_on() {
             if let Some(admission) = self.admit_in_sync_mode(session, command, args) {
                 return admission;
             }
             let may_lack_clients =
-                replica || self.role().is_paused() || self.replay.routers.may_hold();
+                replica || self.ha.role().is_paused() || self.replay.routers.may_hold();
             if (may_lack_clients || !self.ha.sync_allows_reads())
                 && let Some(admission) = counts::admit(self, worker, session, command, args)
             {
@@ -229,7 +229,7 @@ impl Node {
             return admission;
         }
         let now = worker.now.unix();
-        if !is_replica && self.paused(now, true) {
+        if !is_replica && self.ha.paused(now, true) {
             // A sentinel's orders come after its hello on the same connection.
             let is_hello =
                 spec.name == "publish" && args.at(1) == crate::command::pubsub::HELLO_CHANNEL;
@@ -237,7 +237,7 @@ impl Node {
                 (may_replicate && !is_hello) || self.read_must_wait(session, command, args);
             // Not even CLIENT PAUSE ALL keeps a replaced master from being demoted.
             let may_demote =
-                self.role().is_replaced() && !is_held_write && !flags.contains(Flags::READONLY);
+                self.ha.role().is_replaced() && !is_held_write && !flags.contains(Flags::READONLY);
             // The machines of `redoubt node` keep hearing each other, or they would replace a paused master.
             let is_upkeep = || {
                 !is_held_write
@@ -247,7 +247,7 @@ impl Node {
                         || self.access.is_member(session.user.name()))
             };
             let by_kind = || {
-                self.paused(now, is_held_write)
+                self.ha.paused(now, is_held_write)
                     && !pause_exempt(spec.name, session)
                     && !may_demote
                     && !is_upkeep()
@@ -255,7 +255,7 @@ impl Node {
             let has_keys = || self.keyspace.key_count() > 0;
             let holds = self.ha().holds_unconfirmed(now, session.id(), spec.name, args, has_keys);
             if holds.unwrap_or_else(by_kind) {
-                let hold = self.role().ask(|role| role.pause());
+                let hold = self.ha.role().ask(|role| role.pause());
                 return Admission::Held(hold.map_or(HoldReason::Pause, HoldReason::Role));
             }
         }
@@ -283,13 +283,14 @@ impl Node {
             // A master that is busy or has a failing disk must hear it too.
             return Some(Admission::Run);
         }
-        if self.role().ask(|role| role.distrusts_orders(worker.now.mono())) {
+        if self.ha.role().ask(|role| role.distrusts_orders(worker.now.mono())) {
             return Some(Admission::refuse(
                 "TRYAGAIN This order may have waited while the process was stalled.",
             ));
         }
         // The master is stopped only for an order that is going to be carried out.
-        let will_run = !self.cluster.is_on() && !self.scripts.is_busy() && !self.in_sync().is_on();
+        let will_run =
+            !self.cluster.is_on() && !self.scripts.is_busy() && !self.ha.in_sync().is_on();
         (promotes && will_run && !self.ha().stop_master())
             .then_some(Admission::Held(HoldReason::Takeover))
     }
@@ -303,7 +304,7 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) -> bool {
-        self.paused(worker.now.unix(), true)
+        self.ha.paused(worker.now.unix(), true)
             && self.pause_holds(worker, self.judged_flags(worker, session, command, args))
     }
 
@@ -324,9 +325,9 @@ impl Node {
     ) -> Flags {
         // To know what a script says takes a look into it; it matters only where something is refused.
         let is_strained = || {
-            self.is_replica()
+            self.ha.is_replica()
                 || !worker.has_room
-                || self.paused(worker.now.unix(), true)
+                || self.ha.paused(worker.now.unix(), true)
                 || self.refuse_writes(&worker.settings.config, Writer::Command).is_some()
         };
         let flags_of = |command: CommandRef, args: &Args<'_>| match command.spec.flags {
@@ -421,7 +422,7 @@ impl Node {
     /// The data are about to be replaced. A command that was admitted, and gets its stripes when they are gone, is judged again.
     pub fn begin_loading(&self) {
         self.persistence.mark_loading();
-        self.role().next_era();
+        self.ha.role().next_era();
     }
 
     /// Why writes are refused at this moment, if they are.
@@ -430,7 +431,7 @@ impl Node {
         config: &config::Config,
         writer: Writer,
     ) -> Option<CommandError> {
-        let for_replicas = || self.refuse_for_replicas(config).filter(|_| !self.is_replica());
+        let for_replicas = || self.refuse_for_replicas(config).filter(|_| !self.ha.is_replica());
         self.refuse_for_disk(config, writer).or_else(for_replicas)
     }
 
@@ -442,7 +443,7 @@ impl Node {
         let now = worker.now.mono().0;
         let since =
             self.aof.fault_met_at.compare_exchange(0, now, Relaxed, Relaxed).err().unwrap_or(now);
-        self.in_sync().awaits_members() && now < since + FAILOVER_MS
+        self.ha.in_sync().awaits_members() && now < since + FAILOVER_MS
     }
 
     /// The disk fails us. Source: redis 7.0 `server.c:writeCommandsDeniedByDiskError`, `script.c:scriptPrepareForRun`.
@@ -462,7 +463,7 @@ impl Node {
                 format!("MISCONF Redis is configured to save RDB snapshots, {UNABLE} {then}");
             return Some(CommandError::owned(text));
         }
-        if let Some(refusal) = self.role().refuse_as_empty(config) {
+        if let Some(refusal) = self.ha.role().refuse_as_empty(config) {
             return Some(CommandError::owned(refusal));
         }
         let reason = self.aof.error()?;
@@ -475,7 +476,7 @@ impl Node {
     }
 
     fn refuse_for_replicas(&self, config: &config::Config) -> Option<CommandError> {
-        if let Some(refusal) = self.role().refuse_as_outdated() {
+        if let Some(refusal) = self.ha.role().refuse_as_outdated() {
             return Some(CommandError::new(refusal));
         }
         if self.ha().lacks_replicas(config) {

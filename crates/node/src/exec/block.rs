@@ -287,7 +287,7 @@ impl Node {
         let (ticket, position) = (self.blocking.new_ticket(), client.last_write);
         self.note_timeout(worker, until, ticket);
         self.add_blocked(worker, client, ticket, WaitFor::Durable(policy, position));
-        self.commit().add_waiter(ticket, policy, position);
+        self.ha.commit().add_waiter(ticket, policy, position);
         ticket
     }
 
@@ -306,7 +306,7 @@ impl Node {
     ) {
         if let Some(Replicas::Fsynced(_)) = policy.replicas {
             let local = (progress.released && policy.local.is_some())
-                || self.commit().check(Policy::waitaof(true, 0), position).released;
+                || self.ha.commit().check(Policy::waitaof(true, 0), position).released;
             reply.array(2);
             reply.integer(local.into());
         }
@@ -351,7 +351,7 @@ impl Node {
 
     /// Recalls the blocked pops of the routers that have missed their last heartbeat.
     pub(crate) fn recall_silent_pops(&self) {
-        let now = self.now().mono().0;
+        let now = self.base.now().mono().0;
         for blocked in self.blocking.all().iter().filter(|it| it.is_pop()) {
             let heard_at = (self.clients.get(blocked.client))
                 .and_then(|it| Some(it.router_heard_at.as_ref()?.load(Ordering::Relaxed)));
@@ -376,7 +376,7 @@ impl Node {
         match &blocked.what {
             WaitFor::Keys { block, .. } => self.stop_waiting(blocked, block),
             &WaitFor::Durable(policy, position) => {
-                self.commit().remove_waiter(blocked.ticket, policy, position)
+                self.ha.commit().remove_waiter(blocked.ticket, policy, position)
             }
             WaitFor::Shutdown => {}
         }
@@ -417,9 +417,9 @@ impl Node {
                 }
             }
             &WaitFor::Durable(policy, position) => {
-                self.commit().remove_waiter(blocked.ticket, policy, position);
+                self.ha.commit().remove_waiter(blocked.ticket, policy, position);
                 if how == EndWait::Timeout {
-                    let progress = self.commit().check(policy, position);
+                    let progress = self.ha.commit().check(policy, position);
                     self.durability_reply(&mut reply, policy, position, progress);
                 }
             }
@@ -435,7 +435,7 @@ impl Node {
             EndWait::Timeout | EndWait::Gone => None,
         };
         if let Some(text) = error {
-            self.stats.count_error(text);
+            self.base.stats.count_error(text);
             reply.error(text);
         }
         self.blocking.remove(blocked.ticket);
@@ -456,7 +456,7 @@ impl Node {
     }
 
     fn answer(&self, blocked: &Blocked, bytes: Vec<u8>, position: Position, refused: bool) {
-        self.tell_worker(
+        self.base.tell_worker(
             blocked.worker,
             Message::Unblock {
                 client: blocked.client,
@@ -478,7 +478,7 @@ impl Node {
 
     pub(crate) fn release_waiters(&self) {
         let aof_off = || self.aof.state() == crate::AofState::Off;
-        for (ticket, progress) in self.commit().take_released(aof_off) {
+        for (ticket, progress) in self.ha.commit().take_released(aof_off) {
             let Some(blocked) = self.blocking.get(ticket) else { continue };
             let WaitFor::Durable(policy, position) = blocked.what else { continue };
             if !progress.released {
@@ -532,7 +532,7 @@ impl Node {
     fn answer_error(&self, blocked: &Blocked, error: &commands::CommandError) {
         let mut reply = Reply::new(blocked.protocol);
         reply.error_bytes(error.bytes());
-        self.stats.count_error(error.text());
+        self.base.stats.count_error(error.text());
         self.blocking.remove(blocked.ticket);
         self.answer(blocked, reply.into_bytes(), Position::START, false);
     }

@@ -157,7 +157,7 @@ impl Node {
         }
         match databases_named(command.spec, args) {
             Some(named) => named.into_iter().map(usize::from).try_for_each(check),
-            None => (0..self.settings().config.databases as usize).try_for_each(check),
+            None => (0..self.base.settings().config.databases as usize).try_for_each(check),
         }
     }
 

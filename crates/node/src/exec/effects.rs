@@ -63,7 +63,7 @@ impl Node {
             // Keys whose time has come go everywhere, whatever a script says of its own effects.
             let effect = if worker.targets == Targets::NONE { &Effect::None } else { effect };
             self.collect(worker, keys.db, args, dirty, &keys.changes.implied, effect, alone);
-            if self.in_sync().is_on() {
+            if self.ha.in_sync().is_on() {
                 let changed = &mut worker.record.changed;
                 if dirty > 0 || matches!(effect, Effect::Replace(_)) {
                     changed.add_command(command, args);
@@ -72,7 +72,7 @@ impl Node {
                     .changes
                     .implied
                     .iter()
-                    .filter(|_| !self.in_sync().stamps().skips_removals());
+                    .filter(|_| !self.ha.in_sync().stamps().skips_removals());
                 for Change::Expired { key, .. } | Change::ExpiredFields { key, .. } in removals {
                     changed.add(key);
                 }
@@ -115,7 +115,7 @@ impl Node {
         if !changes.ready.is_empty() {
             worker.ready.extend(changes.ready.drain(..));
         }
-        if !changes.skipped.is_empty() && self.in_sync().is_on() {
+        if !changes.skipped.is_empty() && self.ha.in_sync().is_on() {
             worker.skipped.append(&mut changes.skipped);
         }
         if !changes.trash.is_empty() || !changes.tables.is_empty() {
@@ -149,7 +149,7 @@ impl Node {
             // It has been in all of them.
             seen = self.log.file_position();
         }
-        if !(worker.needs.copies.is_some() && self.in_sync().awaits_fsync()) {
+        if !(worker.needs.copies.is_some() && self.ha.in_sync().awaits_fsync()) {
             worker.needs.read = worker.needs.read.max(seen);
         }
     }

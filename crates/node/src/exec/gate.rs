@@ -16,34 +16,23 @@ impl Node {
             bytes => AHEAD_BYTES_MAX.min(bytes / AHEAD_SHARE),
         };
         needs.copies.is_some()
-            && self.in_sync().awaits_members()
-            && self.in_sync().uncommitted_bytes(&self.log) < limit
-    }
-
-    /// Whether a reply or push may leave.
-    #[inline]
-    pub fn may_send(&self, needs: &mut Dependency) -> bool {
-        self.ha().may_send(needs)
-    }
-
-    /// Makes the workers with gated output check it again.
-    pub fn wake_gated_workers(&self) {
-        self.ha().wake_gated_workers();
+            && self.ha.in_sync().awaits_members()
+            && self.ha.in_sync().uncommitted_bytes(&self.log) < limit
     }
 
     /// The running command is about to push, and its record is still to be appended.
     #[inline]
     pub(crate) fn before_push(&self, worker: &mut Worker) {
         if (worker.gates_reads || self.ha.pushes_await_members()) && worker.ticket.is_none() {
-            worker.ticket = Some(self.commit().issue_ticket());
+            worker.ticket = Some(self.ha.commit().issue_ticket());
         }
     }
 
     /// The request's record is on the log, or it is a script past `busy-reply-threshold`, whose pushes leave early as in Redis.
     #[inline]
     pub(crate) fn after_pushes(&self, worker: &mut Worker) {
-        if worker.ticket.take().is_some_and(|ticket| self.commit().return_ticket(ticket)) {
-            self.wake_gated_workers();
+        if worker.ticket.take().is_some_and(|ticket| self.ha.commit().return_ticket(ticket)) {
+            self.base.wake_gated_workers();
         }
     }
 
@@ -64,10 +53,10 @@ impl Node {
         if own == usize::MAX || !self.aof.is_written_by_workers() {
             self.wake_file();
         }
-        let streaming = self.repl().streaming();
-        for worker in 0..self.mailboxes.len().min(64) {
+        let streaming = self.ha.repl().streaming();
+        for worker in 0..self.base.mailboxes.len().min(64) {
             if worker != own && streaming >> worker & 1 == 1 {
-                self.mailboxes[worker].send(Message::PumpReplicas);
+                self.base.mailboxes[worker].send(Message::PumpReplicas);
             }
         }
         streaming >> own.min(63) & 1 == 1

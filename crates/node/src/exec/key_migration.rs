@@ -16,7 +16,7 @@
 use crate::exec::connection::BlockedOn;
 use crate::exec::registry::CommandRef;
 use crate::exec::script::Later;
-use crate::{Message, Next, Node, NodeCtx, Session, Worker, lock};
+use crate::{Delivery, Message, Next, Node, NodeCtx, Parcel, Session, Worker, lock};
 use commands::{Flags, keys_of};
 use keyspace::WatchFlag;
 use replication::commit::Copies;
@@ -24,56 +24,6 @@ use resp::{Args, OwnedArgs, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-
-/// What another server is to be sent.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Parcel {
-    /// Its host.
-    pub host: String,
-    /// Its port.
-    pub port: u16,
-    /// Time for connecting, for sending, and for each answer.
-    pub timeout_ms: u64,
-    /// The command that comes first, if a password was given.
-    pub auth: Option<Vec<u8>>,
-    /// The database there.
-    pub db: i64,
-    /// One command for each key.
-    pub commands: Vec<Vec<u8>>,
-    /// In sync mode it leaves, like a reply, only when the members have these values.
-    pub copies: Copies,
-}
-
-/// What has become of one command of a [`Parcel`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// Done.
-    Taken,
-    /// Refused, with this text.
-    Refused(Vec<u8>),
-    /// Nobody knows.
-    Lost,
-}
-
-/// Why not all commands of a [`Parcel`] were answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Broken {
-    /// The name has no address, or nobody answered there in time.
-    Connect,
-    /// No connection, or it ended while the commands were sent.
-    Write,
-    /// The connection ended, or the time, before the answers had come.
-    Read,
-}
-
-/// What has become of a [`Parcel`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delivery {
-    /// The answers in the order of the commands; those that are missing at the end are lost.
-    pub answers: Vec<Answer>,
-    /// Why some are.
-    pub broken: Option<Broken>,
-}
 
 /// A key that was sent.
 pub(crate) struct Sent {
@@ -167,8 +117,8 @@ impl Node {
         inner.on_the_way.insert(ticket, waiting);
         drop(inner);
         self.migrations.count.fetch_add(1, Relaxed);
-        if self.in_sync().is_on() && !self.is_replica() {
-            cx.session.copies = self.in_sync().for_read();
+        if self.ha.in_sync().is_on() && !self.ha.is_replica() {
+            cx.session.copies = self.ha.in_sync().for_read();
             parcel.copies = cx.session.copies;
         }
         cx.session.block(ticket, BlockedOn::Migration);
@@ -247,7 +197,7 @@ impl Node {
             self.let_keys_go(waiting.session.db, &waiting.keys);
         }
         self.migrations.count.fetch_sub(1, Relaxed);
-        self.tell_worker(
+        self.base.tell_worker(
             waiting.worker,
             Message::Unblock {
                 client: waiting.client,
@@ -271,7 +221,7 @@ impl Node {
         let somebody_waits = std::mem::take(&mut inner.somebody_waits);
         drop(inner);
         if somebody_waits {
-            self.tell_workers(|| Message::Resume);
+            self.base.tell_workers(|| Message::Resume);
         }
     }
 }

@@ -33,7 +33,7 @@ impl Node {
         if worker.mode == Mode::Blocking {
             let give_up = || {
                 if !caller.is_client() {
-                    self.repl().activity.note_blocked();
+                    self.ha.repl().activity.note_blocked();
                 }
                 caller.is_client() && self.scripts.is_busy()
             };
@@ -72,7 +72,7 @@ impl Node {
             }
             Group::Scripting => {
                 matches!(command.spec.name, "script|load" | "script|flush")
-                    && self.in_sync().is_on()
+                    && self.ha.in_sync().is_on()
             }
             _ => false,
         };

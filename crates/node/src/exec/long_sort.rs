@@ -37,7 +37,7 @@ impl Node {
         let result = reply.end_command(mark).map_err(CommandError::from).and(result);
         if let Err(error) = &result {
             reply.rewind(mark);
-            self.stats.count_error(error.text());
+            self.base.stats.count_error(error.text());
             reply.error_bytes(error.bytes());
         }
         self.account(

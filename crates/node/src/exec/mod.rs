@@ -236,7 +236,7 @@ impl Node {
                     // The invalidation of a key evicted for this command precedes its reply.
                     if worker.settings.memory.data != 0
                         && !session.info.track().is_empty()
-                        && let Some(mailbox) = self.mailboxes.get(worker.index)
+                        && let Some(mailbox) = self.base.mailboxes.get(worker.index)
                         && mailbox.is_signalled()
                     {
                         session.pushes.extend(mailbox.take_pushes(session.id()));
@@ -274,7 +274,7 @@ impl Node {
         while next == Next::Long && session.flush_slot != 0 && worker.mode != Mode::EventLoop {
             self.write_file();
             self.wake_streams(usize::MAX);
-            self.host.give_way();
+            self.base.host.give_way();
             next = self.execute(worker, session, command, prepared.place, args, reply);
         }
         if !worker.skipped.is_empty() {
@@ -322,14 +322,14 @@ impl Node {
                     format!("EXECABORT Transaction discarded because of: {why}")
                 }
             };
-            self.stats.count_error(&text);
+            self.base.stats.count_error(&text);
             reply.error(&text);
             return Next::Continue;
         }
         if let Some(multi) = &mut session.multi {
             multi.aborted = true;
         }
-        self.stats.count_error(error.text());
+        self.base.stats.count_error(error.text());
         reply.error_bytes(error.bytes());
         Next::Continue
     }
@@ -339,7 +339,9 @@ impl Node {
         let now = worker.now.unix();
         let expire = if !session.caller.is_client() || self.persistence.is_loading() {
             ExpireRule::Ignore
-        } else if self.is_replica() || (self.paused(now, true) && !self.expires_while_paused()) {
+        } else if self.ha.is_replica()
+            || (self.ha.paused(now, true) && !self.expires_while_paused())
+        {
             ExpireRule::Hide
         } else {
             ExpireRule::Remove
@@ -356,7 +358,7 @@ impl Node {
     /// The stripes of a command are held: this is its moment.
     #[inline]
     fn take_time(&self, worker: &mut Worker, keys: &mut Keys<'_>) {
-        let mono_us = keys.held().time_of_command(worker.now.mono_us, || self.host.mono_us());
+        let mono_us = keys.held().time_of_command(worker.now.mono_us, || self.base.host.mono_us());
         if mono_us > worker.now.mono_us {
             worker.now = worker.now.moved_to(mono_us);
             keys.options.now = worker.now.unix();
@@ -564,7 +566,7 @@ impl Node {
                 env.now = worker.now.unix();
                 env.from_master = !caller.is_client();
                 env.is_import = caller == Caller::Import;
-                let is_replica = self.is_replica();
+                let is_replica = self.ha.is_replica();
                 env.foreign_cursor = match session.info.is_router.load(Relaxed) {
                     // The router scales a cluster node's SCAN cursor, and restarts the walk itself.
                     true if worker.routes.is_some() && command.spec.name == "scan" => {
@@ -573,7 +575,7 @@ impl Node {
                     false if is_replica && caller.is_client() => ForeignCursor::Refuse,
                     _ => ForeignCursor::Restart,
                 };
-                env.tenure = if is_replica { 0 } else { self.in_sync().tenure() };
+                env.tenure = if is_replica { 0 } else { self.ha.in_sync().tenure() };
                 env.shares_idle_times = self.shares_idle_times();
                 env.may_block = !in_exec && !caller.is_replay();
                 env.recorded = self.records_for(caller);
@@ -623,7 +625,7 @@ impl Node {
                     Ok(effect) => (Ok(effect), Outcome::Done),
                     Err(error) => {
                         if let Some(detail) = error.detail() {
-                            self.host.log(3, detail);
+                            self.base.host.log(3, detail);
                         }
                         (Err(error), Outcome::Done)
                     }

@@ -95,7 +95,7 @@ impl Node {
         own_out: &mut Vec<u8>,
     ) {
         // A subscriber that is still on a former master gets these events from the successor.
-        let is_numbered = is_logged || (self.replay.has_ring() && self.is_replica());
+        let is_numbered = is_logged || (self.replay.has_ring() && self.ha.is_replica());
         let audience = if is_numbered && !self.cluster.is_on() {
             Audience::Unnumbered
         } else {

@@ -31,9 +31,9 @@ impl Node {
 
     /// Ends the subscribers for whom more than their hard limit waits before a worker that is kept. Call it from time to time.
     pub fn limit_pushes(&self) {
-        let limit = self.settings.load().config.client_output_buffer_limit.pubsub.hard_bytes;
+        let limit = self.base.settings.load().config.client_output_buffer_limit.pubsub.hard_bytes;
         let Some(limit) = usize::try_from(limit).ok().filter(|&limit| limit > 0) else { return };
-        for mailbox in &self.mailboxes {
+        for mailbox in &self.base.mailboxes {
             let mut ended = BTreeSet::new();
             for (id, bytes) in mailbox.pushes_waiting(limit) {
                 let Some(client) = self.clients.get(id) else { continue };
@@ -54,19 +54,19 @@ impl Node {
 
     /// Counts and logs a connection that ends because of `client-query-buffer-limit`.
     pub fn note_over_query_limit(&self, client: &ClientInfo) {
-        self.stats.count_over_query_limit();
+        self.base.stats.count_over_query_limit();
         client.router.dismiss();
         let line = format!("Closing client that reached max query buffer length: id={}", client.id);
-        self.host.log(3, &line);
+        self.base.host.log(3, &line);
     }
 
     /// Counts and logs a connection that ends because of `client-output-buffer-limit`.
     pub fn note_over_output_limit(&self, client: &ClientInfo) {
         client.router.dismiss();
-        self.stats.over_output_limit.fetch_add(1, Relaxed);
+        self.base.stats.over_output_limit.fetch_add(1, Relaxed);
         let (id, addr) = (client.id, &client.addr);
         let line =
             format!("Client id={id} addr={addr} closed for overcoming of output buffer limits.");
-        self.host.log(3, &line);
+        self.base.host.log(3, &line);
     }
 }

@@ -154,7 +154,7 @@ impl Node {
     /// Whether this node's own effects have to be logged. Those of a writable replica go only to its AOF.
     #[inline]
     pub(crate) fn records(&self) -> bool {
-        self.log.wants_records() && (!self.is_replica() || self.log.wants_file())
+        self.log.wants_records() && (!self.ha.is_replica() || self.log.wants_file())
     }
 
     /// The same for a caller's effects. A master's stream is logged as it has come.
@@ -225,7 +225,7 @@ impl Node {
         if removed.is_empty() {
             return;
         }
-        let lazy = self.settings.load().env.lazy_expire;
+        let lazy = self.base.settings.load().env.lazy_expire;
         for (db, entry) in removed {
             self.log_removal(*db, entry.key(), lazy, EventClass::EXPIRED, "expired");
         }
@@ -238,7 +238,7 @@ impl Node {
         if removed.is_empty() {
             return;
         }
-        let notify = self.settings.load().notify;
+        let notify = self.base.settings.load().notify;
         for ExpiredFields { db, key, fields, emptied } in removed {
             let event = |class, name| KeyEvent::new(class, name, *db, key);
             let mut events = vec![event(EventClass::HASH, "hexpired")];
@@ -261,7 +261,7 @@ impl Node {
     pub fn log_expired_at_load(&self, db: usize, key: &[u8]) {
         if self.records() {
             let mut record = Record::default();
-            record.push_removal(db, key, self.settings.load().env.lazy_expire);
+            record.push_removal(db, key, self.base.settings.load().env.lazy_expire);
             self.log.append(&AppendRecord::new(&[Part::new(db as u32, &record.bytes, 1)]));
         }
     }
@@ -273,7 +273,7 @@ impl Node {
         encode_command(&mut commands, &["FUNCTION", "FLUSH"]);
         backup::mark_removal(self);
         let end = self.log.append(&AppendRecord::new(&[Part::new(0, &commands, 2)]));
-        self.in_sync().stamps().raise_all(end.stream_offset());
+        self.ha.in_sync().stamps().raise_all(end.stream_offset());
         self.wake_streams(usize::MAX);
     }
 
@@ -287,7 +287,7 @@ impl Node {
         class: EventClass,
         name: &'static str,
     ) {
-        let is_wanted = self.settings.load().notify & class.0 != 0;
+        let is_wanted = self.base.settings.load().notify & class.0 != 0;
         let event = is_wanted.then(|| KeyEvent::new(class, name, db, key));
         self.append_removal(key, event.as_slice(), |record| record.push_removal(db, key, lazy));
     }
@@ -322,7 +322,7 @@ impl Node {
         let is_logged = !events.is_empty() && self.logs_events();
         self.record_removal(key, if is_logged { events } else { &[] }, push);
         self.key_went(key);
-        let notify = self.settings.load().notify;
+        let notify = self.base.settings.load().notify;
         self.publish_events(notify, events, is_logged, |_| false, 0, &mut Vec::new());
     }
 
@@ -330,7 +330,7 @@ impl Node {
         if self.records() {
             let mut record = Record::default();
             push(&mut record);
-            self.log_events(self.settings.load().notify, events, |_| false, &mut record);
+            self.log_events(self.base.settings.load().notify, events, |_| false, &mut record);
             backup::mark_removal(self);
             let parts = parts_of(&record.parts, &record.bytes);
             let end = match record.messages.is_empty() {
@@ -340,7 +340,7 @@ impl Node {
                     self.replay.append(self, &parts, &mut record.replies, messages)
                 }
             };
-            let gate = self.in_sync();
+            let gate = self.ha.in_sync();
             if gate.is_on() && !gate.stamps().skips_removals() {
                 gate.stamps().raise(structures::hash::hash_bytes(key), end.stream_offset());
             }
@@ -401,7 +401,7 @@ impl Node {
     }
 
     fn note_appended(&self, worker: &mut Worker, position: Position) -> Position {
-        worker.record.changed.stamp(self.in_sync().stamps(), position.stream_offset());
+        worker.record.changed.stamp(self.ha.in_sync().stamps(), position.stream_offset());
         worker.log_grew = true;
         worker.needs.write = worker.needs.write.max(position.file_position());
         position

@@ -1,6 +1,7 @@
 //! Every command of this node by name: data commands from `commands`, the node's own from here.
 
 use crate::NodeFn;
+use crate::base::command_table::{CommandId, CommandTable};
 use crate::exec::Cost;
 use commands::{Begin, Command, CommandSpec, DataFn, Find, Flags, Group, KeyFlags};
 use hashbrown::HashTable;
@@ -19,12 +20,10 @@ pub enum Run {
 
 /// One command as the node sees it.
 pub struct CommandEntry {
-    /// What is known of it.
-    pub spec: &'static CommandSpec,
+    id: CommandId,
     /// What runs it.
     pub run: Run,
-    /// Its place in statistics.
-    pub index: usize,
+
     /// The one key's argument if it has just one at a fixed place, else 0.
     pub single_key: usize,
     /// A cluster's node has nothing against it, whatever its arguments are.
@@ -40,21 +39,21 @@ pub struct CommandEntry {
     pub(crate) cost: Cost,
 }
 
+/// Lets the parts take a command without knowing what runs it.
+impl std::ops::Deref for CommandEntry {
+    type Target = CommandId;
+
+    #[inline]
+    fn deref(&self) -> &CommandId {
+        &self.id
+    }
+}
+
 impl CommandEntry {
     /// True for EVAL, FCALL and their like.
     pub fn runs_script(&self) -> bool {
         self.spec.group == commands::Group::Scripting
             && self.spec.flags.contains(Flags::NO_MANDATORY_KEYS)
-    }
-
-    /// True if a data node has it.
-    pub fn is_of_data_node(&self) -> bool {
-        !self.spec.flags.contains(Flags::ONLY_SENTINEL)
-    }
-
-    /// True if a sentinel has it.
-    pub fn is_of_sentinel(&self) -> bool {
-        self.spec.flags.intersects(Flags::SENTINEL | Flags::ONLY_SENTINEL)
     }
 }
 
@@ -77,6 +76,8 @@ pub struct Registry {
     pub of_sentinel: Vec<CommandRef>,
     /// Every command, subcommands included, by its index.
     pub by_index: Vec<CommandRef>,
+    /// The same for the parts.
+    pub(crate) specs: CommandTable,
 }
 
 static REGISTRY: LazyLock<Registry> =
@@ -95,10 +96,8 @@ pub fn rename_commands(renames: Vec<Rename>) -> bool {
 /// True if a data node (or else a sentinel) has a command of this name, written in lower case,
 /// before any is renamed.
 pub fn is_command(name: &[u8], of_sentinel: bool) -> bool {
-    let has = |spec: &CommandSpec| {
-        let only = spec.flags.contains(Flags::ONLY_SENTINEL);
-        let too = spec.flags.contains(Flags::SENTINEL);
-        spec.name.as_bytes() == name && if of_sentinel { only || too } else { !only }
+    let has = |spec: &'static CommandSpec| {
+        spec.name.as_bytes() == name && CommandId { spec, index: 0 }.is_of(of_sentinel)
     };
     let mut own = crate::command::TABLES.iter().flat_map(|table| table.iter());
     commands::all().any(|command| has(&command.spec)) || own.any(|command| has(&command.spec))
@@ -137,6 +136,7 @@ impl Registry {
             of_data_node: Vec::new(),
             of_sentinel: Vec::new(),
             by_index: Vec::new(),
+            specs: CommandTable::default(),
         };
         for command in commands::all() {
             let entry = registry.add_data(command);
@@ -150,11 +150,9 @@ impl Registry {
         let named: BTreeSet<usize> = names.values().map(|entry| entry.index).collect();
         registry.top.retain(|entry| named.contains(&entry.index));
         registry.top.sort_by_key(|entry| entry.spec.name);
-        let having = |kind: fn(&CommandEntry) -> bool| {
-            registry.top.iter().copied().filter(|e| kind(e)).collect()
-        };
-        registry.of_data_node = having(CommandEntry::is_of_data_node);
-        registry.of_sentinel = having(CommandEntry::is_of_sentinel);
+        let having =
+            |sentinel| registry.top.iter().copied().filter(|it| it.is_of(sentinel)).collect();
+        (registry.of_data_node, registry.of_sentinel) = (having(false), having(true));
         for (name, entry) in names {
             let name: &'static [u8] = name.leak();
             if name.len() > NAME_MAX {
@@ -199,15 +197,13 @@ impl Registry {
         run: Run,
         subcommands: Vec<CommandRef>,
     ) -> CommandRef {
-        let index = self.by_index.len();
         let is_plain = subcommands.is_empty()
             && !spec.name.contains('|')
             && !self.renamed.contains(spec.name.as_bytes());
         let single_key = single_key(spec);
         let entry: CommandRef = Box::leak(Box::new(CommandEntry {
-            spec,
+            id: self.specs.add(spec),
             run,
-            index,
             single_key,
             in_cluster: !matches!(spec.name, "move" | "copy" | "swapdb" | "sort" | "sort_ro"),
             subcommands,
@@ -238,7 +234,7 @@ impl Registry {
         self.by_index
             .iter()
             .copied()
-            .filter(|command| command.is_of_data_node())
+            .filter(|command| command.is_of(false))
             .find(|command| command.spec.name.as_bytes().eq_ignore_ascii_case(name))
     }
 

@@ -71,7 +71,7 @@ pub(crate) fn conclude(
 /// Whether a message that this node logs, or gets from its master, passes through the ring if there is one.
 #[inline]
 pub(crate) fn is_numbered_message(node: &Node, channel: &[u8]) -> bool {
-    (node.in_sync().is_on() || node.replay.has_ring())
+    (node.ha.in_sync().is_on() || node.replay.has_ring())
         && (!node.cluster.is_on() || (node.replay.has_ring() && node.cluster.has_slots()))
         && channel != HELLO_CHANNEL
 }
@@ -84,7 +84,7 @@ pub(crate) fn tell_position(node: &Node, worker: &mut Worker, session: &mut Sess
     let position = node.replay.ring_position();
     // In this order, a position that is never committed never leaves.
     node.wait_as_push(worker);
-    if node.in_sync().is_serving() && session.info.router.is_listening() {
+    if node.ha.in_sync().is_serving() && session.info.router.is_listening() {
         crate::command::pubsub::take_pushes(node, session);
         session.pushes.extend(wrap(position, &[]));
     }

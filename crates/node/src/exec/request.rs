@@ -68,8 +68,8 @@ impl Request {
         let flags = if queue.is_some() { Flags::WRITE } else { command.spec.flags };
         let is_current = match session.caller {
             Caller::Client if session.is_killed() => return Err(Stop::Close),
-            Caller::Import if node.is_replica() => return Err(Stop::Close),
-            Caller::Client => node.role().era() == worker.era,
+            Caller::Import if node.ha.is_replica() => return Err(Stop::Close),
+            Caller::Client => node.ha.role().era() == worker.era,
             Caller::Master => {
                 node.log.tenure() == worker.tenure && !node.pause_holds(worker, flags)
             }

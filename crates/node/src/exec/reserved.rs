@@ -27,7 +27,7 @@ impl Node {
         let login = self.reserved_login(session);
         session.reservation = (login != Login::Peer).then_some(reservation);
         next.filter(|_| login != Login::Client).unwrap_or_else(|| {
-            self.stats.count_rejected();
+            self.base.stats.count_rejected();
             reply.rewind(mark);
             reply.error(TOO_MANY_CLIENTS);
             Next::Close

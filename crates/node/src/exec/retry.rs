@@ -24,9 +24,9 @@ impl Node {
                 && block.keys.iter().all(|key| routes.is_plain(stdx::key_hash_slot(key)))
         });
         if !owns_slots
-            || self.is_replica()
+            || self.ha.is_replica()
             || !self.ha.sync_allows_writes()
-            || self.paused(now, true)
+            || self.ha.paused(now, true)
             || self.persistence.is_loading()
             || self.has_migrations()
             || self.refuse_writes(&settings.config, Writer::Command).is_some()

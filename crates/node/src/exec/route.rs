@@ -81,7 +81,7 @@ impl Node {
     /// Takes the role's era in and, if it has moved, the routes: each of their changes moves it.
     #[inline]
     pub(super) fn note_era(&self, worker: &mut Worker) {
-        let era = self.role().era();
+        let era = self.ha.role().era();
         if era != worker.era {
             worker.era = era;
             worker.routes = self.cluster.routes();
@@ -226,7 +226,7 @@ impl Node {
         channel: &[u8],
     ) -> Option<CommandError> {
         let routes = worker.routes.as_deref().filter(|_| self.shard_group.is_on())?;
-        if client.is_router.load(Relaxed) || (!self.is_replica() && self.cluster.has_slots()) {
+        if client.is_router.load(Relaxed) || (!self.ha.is_replica() && self.cluster.has_slots()) {
             return None;
         }
         let query = Query { tls: self.uses_tls(client), ..Query::default() };

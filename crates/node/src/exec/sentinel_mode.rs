@@ -31,6 +31,7 @@ impl Node {
     /// When it is one already.
     pub fn become_sentinel(&self, mode: Box<dyn SentinelMode>) {
         assert!(self.sentinel.set(mode).is_ok(), "a node becomes a sentinel once");
+        self.base.become_sentinel();
     }
 
     /// What answers a sentinel's commands; nothing on a data node.
@@ -41,20 +42,12 @@ impl Node {
     /// True if this kind of node has the command.
     #[inline]
     pub fn has_command(&self, command: &CommandEntry) -> bool {
-        if self.sentinel.get().is_some() {
-            command.is_of_sentinel()
-        } else {
-            command.is_of_data_node()
-        }
+        command.is_of(self.base.is_sentinel())
     }
 
     /// The commands that this kind of node has, in the order of their names, without subcommands.
     pub fn commands(&self) -> &'static [CommandRef] {
-        if self.sentinel.get().is_some() {
-            &registry().of_sentinel
-        } else {
-            &registry().of_data_node
-        }
+        if self.base.is_sentinel() { &registry().of_sentinel } else { &registry().of_data_node }
     }
 
     /// Finds `name` or `container|sub` among the commands of this kind of node.

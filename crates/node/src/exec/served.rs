@@ -32,7 +32,7 @@ impl Node {
             Ok(request) => request,
             Err(error) => {
                 bump(&worker.stats.commands[command.index].rejected, 1);
-                self.stats.count_error(error.text());
+                self.base.stats.count_error(error.text());
                 reply.error_bytes(error.bytes());
                 return (Served::Refused, None);
             }
@@ -65,7 +65,7 @@ impl Node {
             Err(error) => {
                 self.settle(worker, own, keys, ran, &Effect::None, Caller::Client, false);
                 reply.rewind(start);
-                self.stats.count_error(error.text());
+                self.base.stats.count_error(error.text());
                 reply.error_bytes(error.bytes());
             }
         }

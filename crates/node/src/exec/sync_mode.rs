@@ -96,9 +96,9 @@ impl Node {
                 crate::failover::redirect::NOT_MASTER,
             )));
         }
-        let (access, is_paused) = (self.ha.access(), self.role().is_paused());
+        let (access, is_paused) = (self.ha.access(), self.ha.role().is_paused());
         if (access == Access::Serve && !is_paused)
-            || (self.is_replica() && !self.role().is_handing_over())
+            || (self.ha.is_replica() && !self.ha.role().is_handing_over())
         {
             return None;
         }
@@ -107,7 +107,7 @@ impl Node {
         match (touches(self, session, command, args), access) {
             (Touches::Nothing, _) => None,
             // Clients still take this node for the master, so their reads go to the new one too.
-            _ if self.is_replica() => hold(Hold::HandingOver),
+            _ if self.ha.is_replica() => hold(Hold::HandingOver),
             // If this node never serves, a held write ends in a disconnect, and a router could not replay it.
             (_, Access::Hold) if is_router => Some(Admission::Refuse(NOT_APPOINTED)),
             (_, Access::Hold | Access::Pause) => hold(Hold::Unconfirmed),
@@ -170,8 +170,8 @@ impl Node {
         let is_router = session.info.is_router.load(std::sync::atomic::Ordering::Relaxed);
         match self.ha.access() {
             _ if !is_router
-                || !self.in_sync().is_on()
-                || self.is_replica()
+                || !self.ha.in_sync().is_on()
+                || self.ha.is_replica()
                 || session.multi.is_some() =>
             {
                 None
@@ -187,7 +187,7 @@ impl Node {
     /// A master in sync mode shows a key as expired only by logging its removal, or a successor with a slower clock would
     /// revive it. It does so even under CLIENT PAUSE WRITE, but not while a handover or shutdown needs the log to end.
     pub(crate) fn expires_while_paused(&self) -> bool {
-        self.in_sync().is_on() && !self.role().is_paused() && !self.shutdown.is_running()
+        self.ha.in_sync().is_on() && !self.ha.role().is_paused() && !self.base.shutdown.is_running()
     }
 
     /// Whether a pause of writes holds this read too; see [`Node::expires_while_paused`].
@@ -197,8 +197,8 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) -> bool {
-        self.in_sync().is_on()
-            && !self.is_replica()
+        self.ha.in_sync().is_on()
+            && !self.ha.is_replica()
             && !self.expires_while_paused()
             && touches(self, session, command, args) != Touches::Nothing
     }
@@ -212,8 +212,8 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) {
-        let gate = self.in_sync();
-        if !gate.is_on() || self.is_replica() {
+        let gate = self.ha.in_sync();
+        if !gate.is_on() || self.ha.is_replica() {
             return;
         }
         match touches(self, session, command, args) {
@@ -244,7 +244,7 @@ impl Node {
         if !reads_own_keys(command, args) {
             return;
         }
-        let stamps = self.in_sync().stamps();
+        let stamps = self.ha.in_sync().stamps();
         let newest = match place {
             Some(place) => Some(stamps.of(place.hash)),
             None => keys_of(command.spec, args).and_then(|keys| {
@@ -257,9 +257,9 @@ impl Node {
     /// What the reply to a command that was blocked on keys waits for. It belongs to the term in which the command began.
     pub fn copies_after_blocking(&self, session: &mut Session) -> Copies {
         let began = std::mem::take(&mut session.copies);
-        match self.in_sync() {
+        match self.ha.in_sync() {
             gate if !gate.is_on() && !gate.discards(began) => Copies::default(),
-            gate if !self.is_replica() => began.max(gate.for_read()),
+            gate if !self.ha.is_replica() => began.max(gate.for_read()),
             _ => began,
         }
     }

@@ -24,13 +24,13 @@ impl Node {
         let caller = session.caller;
         let Some(multi) = session.multi.take() else {
             reply.error("ERR EXEC without MULTI");
-            self.stats.count_error("ERR");
+            self.base.stats.count_error("ERR");
             return Next::Continue;
         };
         if multi.aborted {
             crate::command::transactions::end(self, session);
             let text = "EXECABORT Transaction discarded because of previous errors.";
-            self.stats.count_error(text);
+            self.base.stats.count_error(text);
             reply.error(text);
             return Next::Continue;
         }
@@ -74,7 +74,7 @@ impl Node {
         }
         reply.array(multi.queue.len());
 
-        let (mut next, mut is_replica) = (Next::Continue, self.is_replica());
+        let (mut next, mut is_replica) = (Next::Continue, self.ha.is_replica());
         for (command, args) in &multi.queue {
             let args = args.as_args();
             if is_bounded {
@@ -83,14 +83,14 @@ impl Node {
             let mark = reply.mark();
             let start_us = worker.now.mono_us;
             keys.db = session.db;
-            if std::mem::replace(&mut is_replica, self.is_replica()) != is_replica {
+            if std::mem::replace(&mut is_replica, self.ha.is_replica()) != is_replica {
                 // Behind a REPLICAOF: only a master removes what has expired, and it has to.
                 keys.options.expire = self.key_options(worker, session).expire;
             }
             if caller.is_client()
                 && let Some(error) = self.refuse_queued(worker, session, command, &args)
             {
-                self.stats.count_error(error.text());
+                self.base.stats.count_error(error.text());
                 bump(&worker.stats.commands[command.index].rejected, 1);
                 reply.error_bytes(error.bytes());
                 continue;

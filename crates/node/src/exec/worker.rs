@@ -1,42 +1,13 @@
 //! What one worker keeps for itself while it runs commands.
 
-use crate::ClientInfo;
 use crate::base::settings::Settings;
 use crate::base::stats::WorkerStats;
+use crate::{ClientInfo, Now};
 use replication::Targets;
 use replication::commit::Dependency;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use stdx::{MonoMs, Prng, UnixMs};
-
-/// One reading of both clocks.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Now {
-    /// Wall clock.
-    pub unix_us: i64,
-    /// Monotonic clock, microseconds.
-    pub mono_us: u64,
-}
-
-impl Now {
-    /// This reading brought forward by the monotonic clock. The wall clock follows in step, and
-    /// is read itself once in a round of the event loop.
-    #[inline]
-    pub fn moved_to(self, mono_us: u64) -> Now {
-        let passed = mono_us.saturating_sub(self.mono_us);
-        Now { unix_us: self.unix_us + passed as i64, mono_us: self.mono_us + passed }
-    }
-
-    /// Wall clock in milliseconds.
-    pub fn unix(self) -> UnixMs {
-        UnixMs(self.unix_us.div_euclid(1000))
-    }
-
-    /// Monotonic clock in milliseconds.
-    pub fn mono(self) -> MonoMs {
-        MonoMs(self.mono_us / 1000)
-    }
-}
 
 /// Whether reads must not show what is not on disk. Without `always` nothing promises that.
 fn gates_reads(config: &config::Config) -> bool {
@@ -133,7 +104,7 @@ pub struct Worker {
 impl Worker {
     /// A worker of `node`.
     pub fn new(node: &crate::Node, index: usize, seed: u64) -> Worker {
-        let settings = node.settings.load_full();
+        let settings = node.base.settings.load_full();
         let gates_reads = gates_reads(&settings.config);
         Worker {
             index,
@@ -143,8 +114,8 @@ impl Worker {
             rng: Prng::new(seed),
             env: settings.env.clone(),
             settings,
-            settings_version: node.settings_version(),
-            stats: Arc::clone(&node.stats.workers[index]),
+            settings_version: node.base.settings_version(),
+            stats: Arc::clone(&node.base.stats.workers[index]),
             timeouts: BTreeSet::new(),
             log_grew: false,
             verbatim: Vec::new(),
@@ -179,7 +150,7 @@ impl Worker {
     /// Creates a runner: a second worker that runs this one's long commands, possibly in parallel with it.
     pub fn new_runner(&mut self, node: &crate::Node) -> Worker {
         Worker {
-            stats: node.stats.add_runner(),
+            stats: node.base.stats.add_runner(),
             ..Worker::new(node, self.index, self.rng.next_u64())
         }
     }
@@ -203,15 +174,15 @@ impl Worker {
     /// the program calls this in each round of its loop, too.
     #[inline]
     pub fn follow_settings(&mut self, node: &crate::Node) {
-        if self.settings_version != node.settings_version() {
+        if self.settings_version != node.base.settings_version() {
             self.reload_settings(node);
         }
     }
 
     #[cold]
     fn reload_settings(&mut self, node: &crate::Node) {
-        self.settings_version = node.settings_version();
-        self.settings = node.settings.load_full();
+        self.settings_version = node.base.settings_version();
+        self.settings = node.base.settings.load_full();
         self.env = self.settings.env.clone();
         self.gates_reads = gates_reads(&self.settings.config);
     }

@@ -45,40 +45,40 @@ impl Borrow<Config> for Settings {
 
 impl DataPlane for Node {
     fn clocks(&self) -> (MonoMs, UnixMs) {
-        let now = self.now();
+        let now = self.base.now();
         (now.mono(), now.unix())
     }
 
     fn mono_us(&self) -> u64 {
-        self.host.mono_us()
+        self.base.host.mono_us()
     }
 
     fn log(&self, level: u8, line: &str) {
-        self.host.log(level, line);
+        self.base.host.log(level, line);
     }
 
     fn log_routine(&self, level: u8, routine: stdx::Routine, line: &str) {
-        self.host.log_routine(level, routine, line);
+        self.base.host.log_routine(level, routine, line);
     }
 
     fn config(&self) -> SharedConfig {
-        SharedConfig(self.shared_settings())
+        SharedConfig(self.base.shared_settings())
     }
 
     fn edit_config(&self, edit: &mut dyn FnMut(&mut Config)) {
-        let _one_at_a_time = lock(&self.config_lock);
-        let mut config = self.settings().config.clone();
+        let _one_at_a_time = lock(&self.base.config_lock);
+        let mut config = self.base.settings().config.clone();
         edit(&mut config);
         self.set_config(config);
     }
 
     fn lock_all(&self) -> Box<dyn AllStripes + '_> {
-        Box::new(Locked::new(self, self.all_keys()))
+        Box::new(Locked::new(self, self.base.all_keys()))
     }
 
     fn lock_all_unless_busy(&self) -> Option<Box<dyn AllStripes + '_>> {
         let held = self.keyspace.hold_unless(self.keyspace.all(), &|| self.scripts.is_busy())?;
-        Some(Box::new(Locked::new(self, self.keys_of(held))))
+        Some(Box::new(Locked::new(self, self.base.keys_of(held))))
     }
 
     fn storage(&self) -> Storage {
@@ -90,7 +90,7 @@ impl DataPlane for Node {
     }
 
     fn write_fault(&self) -> Option<WriteFault> {
-        match self.refuse_writes(&self.settings().config, Writer::Command) {
+        match self.refuse_writes(&self.base.settings().config, Writer::Command) {
             Some(error) if error.text().starts_with("MISCONF") => Some(WriteFault::DiskError),
             Some(_) => Some(WriteFault::TooFewReplicas),
             None => {
@@ -101,7 +101,7 @@ impl DataPlane for Node {
     }
 
     fn is_shutting_down(&self) -> bool {
-        self.shutdown.is_running()
+        self.base.shutdown.is_running()
     }
 
     fn note(&self, change: Change) {
@@ -112,7 +112,7 @@ impl DataPlane for Node {
             Change::RoleRecord => host.for_each(|host| host.save_role()),
             Change::Address => host.for_each(|host| host.announce_address()),
             Change::LogGrew => _ = self.wake_streams(usize::MAX),
-            Change::BacklogNeeded => drop(self.keep_log()),
+            Change::BacklogNeeded => drop(self.base.keep_log()),
             // A request without a record here may have run in the history that was lost.
             Change::HistoryLost => self.replay.forget(self),
             Change::Stalled(until) => self.group_settings.note_stall(until),
@@ -121,7 +121,7 @@ impl DataPlane for Node {
 
     fn order_clients(&self, order: ClientOrder) {
         match order {
-            ClientOrder::Resume => self.tell_workers(|| Message::Resume),
+            ClientOrder::Resume => self.base.tell_workers(|| Message::Resume),
             ClientOrder::ReleaseWaiters => self.release_waiters(),
             ClientOrder::EndWaits => self.end_all_waits(),
             ClientOrder::RecallSilentPops => self.recall_silent_pops(),
@@ -129,10 +129,10 @@ impl DataPlane for Node {
             ClientOrder::NotifyAborted => self.tell_failed_over(),
             ClientOrder::NotifyMoved => self.tell_moving(),
             ClientOrder::ForwardHeld { leaving } => {
-                self.tell_workers(|| Message::ForwardHeld { leaving })
+                self.base.tell_workers(|| Message::ForwardHeld { leaving })
             }
             ClientOrder::Dismiss => self.dismiss_clients(),
-            ClientOrder::CloseDismissed => self.tell_workers(|| Message::CutClients),
+            ClientOrder::CloseDismissed => self.base.tell_workers(|| Message::CutClients),
             ClientOrder::CloseStranded => self.close_stranded(),
             ClientOrder::CloseListeners => self.close_listeners(true),
             ClientOrder::CloseDirectListeners => self.close_listeners(false),
@@ -140,8 +140,8 @@ impl DataPlane for Node {
         }
     }
 
-    fn wake_worker(&self, worker: usize) {
-        self.tell_worker(worker, Message::OpenGate);
+    fn wake_gated_workers(&self) {
+        self.base.wake_gated_workers();
     }
 
     fn send_to_replica(&self, conn: replication::ConnId, what: ToReplica) {
@@ -152,7 +152,7 @@ impl DataPlane for Node {
             ToReplica::Task(task) => Message::Feed { client, task },
             ToReplica::Close => Message::Close { client, flush: true },
         };
-        self.tell_worker(info.worker(), message);
+        self.base.tell_worker(info.worker(), message);
     }
 
     fn is_connected(&self, client: u64) -> bool {

@@ -15,12 +15,12 @@ pub(crate) fn round_in(args: &Args<'_>) -> Option<u64> {
 impl Node {
     /// Logs a marker. All stripes are held. False if this node's log must not grow now.
     pub fn log_digest_marker(&self, round: u64) -> bool {
-        if self.is_replica() || self.paused(self.now().unix(), true) {
+        if self.ha.is_replica() || self.ha.paused(self.base.now().unix(), true) {
             return false;
         }
         let (mut ping, before) = (Vec::new(), self.log.offset());
         resp::encode_command(&mut ping, &[b"PING", format!("{PREFIX}{round}").as_bytes()]);
-        self.repl().master().append_message(&ping);
+        self.ha.repl().master().append_message(&ping);
         self.wake_streams(usize::MAX);
         self.log.offset() > before
     }

@@ -82,7 +82,7 @@ impl Node {
 
     /// Whether the login of replication may do everything, as far as this node's own users tell.
     pub(crate) fn logs_in_freely(&self) -> bool {
-        let settings = self.settings.load();
+        let settings = self.base.settings.load();
         let name = settings.config.masteruser.non_empty().unwrap_or(b"default");
         self.access.find(name).is_some_and(|user| user.is_free())
     }

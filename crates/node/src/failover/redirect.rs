@@ -28,10 +28,10 @@ impl Node {
     /// `HELLO 2 EXPECT id,id`: whether this node has one of these run IDs, node IDs or cluster node IDs. A router asks before it sends
     /// a client's password, so it needs no login and reveals no ID.
     pub fn confirm_identity(&self, ids: &[u8]) -> Result<(), CommandError> {
-        let node_id = self.role().ask(|role| role.identity().node.clone());
+        let node_id = self.ha.role().ask(|role| role.identity().node.clone());
         let cluster_id =
             self.cluster.is_on().then(|| self.drive_cluster(|machine, _| machine.myid()));
-        let own = [&*self.run_id, &*node_id, cluster_id.as_ref().map_or("", |id| id.as_str())];
+        let own = [&*self.base.run_id, &*node_id, cluster_id.as_ref().map_or("", |id| id.as_str())];
         let is_own = |id: &[u8]| !id.is_empty() && own.iter().any(|own| own.as_bytes() == id);
         match ids.split(|&byte| byte == b',').any(is_own) {
             true => Ok(()),
@@ -40,7 +40,7 @@ impl Node {
     }
 
     pub(crate) fn turns_routers_away(&self) -> bool {
-        self.is_replica() || matches!(self.role().writes(), Writes::Refuse(_))
+        self.ha.is_replica() || matches!(self.ha.role().writes(), Writes::Refuse(_))
     }
 
     /// The error for a router's command that belongs on the master.
@@ -69,7 +69,7 @@ impl Node {
     /// Source: valkey 8.0 `server.c:processCommand`.
     #[inline]
     pub(crate) fn send_to_master(&self, client: &ClientInfo, flags: Flags) -> Option<String> {
-        if !client.capa_redirect.load(Relaxed) || !self.is_replica() || self.cluster.is_on() {
+        if !client.capa_redirect.load(Relaxed) || !self.ha.is_replica() || self.cluster.is_on() {
             return None;
         }
         let reads = flags.contains(Flags::READONLY) && !client.readonly.load(Relaxed);
@@ -84,7 +84,7 @@ impl Node {
     #[cold]
     pub(crate) fn master_address(&self, client: &ClientInfo) -> Option<String> {
         let view = self.view_of(client);
-        let (host, port) = self.repl().link().master_in_view(view.as_deref())?;
+        let (host, port) = self.ha.repl().link().master_in_view(view.as_deref())?;
         Some(format!("{host}:{port}"))
     }
 

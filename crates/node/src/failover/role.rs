@@ -23,7 +23,7 @@ impl Node {
             return self.ha().answer_poll(session.id(), poll);
         }
         if may_demote || (message == Message::Replaced && session.user.may_change_roles()) {
-            self.ha().role_input(Input::Told { message, is_linked: self.repl().is_link_up() });
+            self.ha().role_input(Input::Told { message, is_linked: self.ha.repl().is_link_up() });
         }
         None
     }
@@ -33,7 +33,7 @@ impl Node {
         let is_link = |client: &ClientInfo| {
             (client.replica.load(Relaxed) && !client.follower.load(Relaxed)) || client.is_sentinel()
         };
-        if is_link(client) && !self.is_replica() && self.sentinel().is_none() {
+        if is_link(client) && !self.ha.is_replica() && self.sentinel().is_none() {
             let is_last = !self.clients.all().iter().any(|other| is_link(other));
             self.ha()
                 .role_input(Input::LinkLost { was_replica: client.replica.load(Relaxed), is_last });
@@ -44,30 +44,16 @@ impl Node {
     pub fn expected_master(&self) -> ExpectedMaster {
         self.replay.note_following();
         self.scripts.mark_unlogged();
-        self.repl()
+        self.ha
+            .repl()
             .link()
             .set_extra_capa(self.replay.lacks_table().then_some(crate::exec::replay::TABLE_CAPA));
         self.ha().expected_master()
-    }
-
-    /// See [`ha::Ha::master_input`].
-    pub fn master_input(
-        &self,
-        now: MonoMs,
-        input: MasterInput<'_>,
-        own: Option<(u64, &mut resp::Reply)>,
-    ) -> bool {
-        self.ha().master_input(now, input, own)
     }
 
     /// See [`ha::Ha::note_awake`].
     #[inline]
     pub fn note_awake(&self, now: crate::Now) {
         self.ha().note_awake(now.mono());
-    }
-
-    /// See [`ha::Ha::sync_group_name`].
-    pub fn sync_group_name(&self) -> Option<String> {
-        self.ha().sync_group_name()
     }
 }

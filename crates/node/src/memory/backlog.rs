@@ -5,7 +5,8 @@
 //! `maxmemory`, so it never causes an eviction or an `OOM`.
 
 use super::Buffer;
-use crate::{Node, Settings};
+use crate::Node;
+use crate::base::settings::Settings;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Several servers may share a host without knowing, so free memory alone is no safe bound.
@@ -21,7 +22,7 @@ impl Node {
     /// Lets the backlog grow into free memory, so that a replica that is away can return with a partial sync.
     pub fn extend_backlog(&self, is_extended: bool) {
         self.memory.backlog.is_extended.store(is_extended, Relaxed);
-        self.fit_backlog(&self.settings.load());
+        self.fit_backlog(&self.base.settings.load());
     }
 
     /// For a start, which holds so many bytes of the AOF's end: how many it may keep beyond `repl-backlog-size`.
@@ -59,7 +60,7 @@ impl Node {
         let is_cut = size < configured && log.histlen >= size;
         if is_cut && !self.memory.backlog.has_warned.swap(true, Relaxed) {
             let line = "repl-backlog-size does not fit beside the data, so the backlog keeps less. INFO shows its size as repl_backlog_size.";
-            self.host.log(3, line);
+            self.base.host.log(3, line);
         }
         size < log.size
     }

@@ -8,13 +8,14 @@
 //!
 //! Source: redis 7.0 `server.c:updateClientMemUsageAndBucket`, `networking.c:evictClients`.
 
-use crate::{Buffer, ClientInfo, ClientKind, Node, lock, registry};
+use crate::base::lock;
+use crate::clients::info::{ClientInfo, ClientKind};
+use crate::memory::Buffer;
+use crate::{Node, registry};
 use config::Config;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-/// The least limit that is taken: with less nobody could talk to the server.
-const LIMIT_MIN: u64 = 128 * 1024;
 /// Smaller connections are not ended for the sake of the hard limit: that would gain nothing.
 const WORTH_ENDING: u64 = 128 * 1024;
 
@@ -39,18 +40,6 @@ pub fn size_class(bytes: usize) -> u32 {
     }
     let log = bytes.ilog2();
     log << 3 | (bytes >> (log - 3)) as u32 & 7
-}
-
-/// `maxmemory-clients` in bytes, 0 for no limit.
-/// Source: redis 7.0 `networking.c:getClientEvictionLimit`.
-pub(crate) fn limit(config: &Config) -> u64 {
-    let bytes = match config.maxmemory_clients {
-        config::MemoryOrPercent::Bytes(bytes) => bytes,
-        config::MemoryOrPercent::Percent(percent) => {
-            (config.maxmemory.bytes as f64 * f64::from(percent) / 100.0) as u64
-        }
-    };
-    if bytes == 0 { 0 } else { bytes.max(LIMIT_MIN) }
 }
 
 /// The most that closing a connection frees. The allocator rounds each of its buffers up by as much as a quarter.
@@ -102,7 +91,7 @@ impl Node {
     /// The limit for all connections, and whether it is `maxmemory-clients`.
     fn client_limit(&self) -> (u64, bool) {
         let allowed = self.allowance(Buffer::Clients, self.client_memory_total());
-        match self.settings.load().client_memory_max {
+        match self.base.settings.load().client_memory_max {
             configured if (1..=allowed).contains(&configured) => (configured, true),
             _ => (allowed, false),
         }
@@ -148,14 +137,14 @@ impl Node {
         largest.sort_by_cached_key(|(bytes, client)| {
             std::cmp::Reverse((*bytes, Some(client.worker()) == worker, client.id))
         });
-        let now = self.host.now().mono().0;
+        let now = self.base.host.now().mono().0;
         for (_, client) in largest {
             if self.client_memory_total() <= limit {
                 return;
             }
             let last = client.last_command.load(Relaxed) as usize;
             let command = registry().by_index.get(last).map_or("NULL", |entry| entry.spec.name);
-            self.host.log(2, &format!("Evicting client: {}", client.line(now, command)));
+            self.base.host.log(2, &format!("Evicting client: {}", client.line(now, command)));
             lock(&self.client_memory.going).push((client.id, footprint(&client)));
             self.client_memory.evicted.fetch_add(1, Relaxed);
             self.kill_client(&client);
@@ -163,7 +152,7 @@ impl Node {
             self.count_client(&client, 0);
         }
         if is_configured && self.client_memory_total() > limit {
-            self.host.log(3, "Over client maxmemory after evicting all evictable clients");
+            self.base.host.log(3, "Over client maxmemory after evicting all evictable clients");
         }
     }
 }
@@ -184,19 +173,5 @@ mod tests {
         }
         assert_eq!(size_class(8192) + 8, size_class(16384));
         assert!(size_class(usize::MAX) > size_class(1 << 62));
-    }
-
-    #[test]
-    fn limits() {
-        let mut config = Config::default();
-        assert_eq!(limit(&config), 0);
-        config.maxmemory_clients = MemoryOrPercent::Bytes(1);
-        assert_eq!(limit(&config), LIMIT_MIN);
-        config.maxmemory_clients = MemoryOrPercent::Bytes(1 << 30);
-        assert_eq!(limit(&config), 1 << 30);
-        config.maxmemory_clients = MemoryOrPercent::Percent(5);
-        assert_eq!(limit(&config), 0);
-        config.maxmemory = config::Maxmemory::bytes(1 << 30);
-        assert_eq!(limit(&config), (1u64 << 30) * 5 / 100);
     }
 }

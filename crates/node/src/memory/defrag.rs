@@ -72,7 +72,7 @@ impl Node {
     /// The percentage of a core for defragmentation, given the bytes in use and those wasted beside them; 0 for none.
     /// Near the hard limit it runs even without `activedefrag`, or writes would be refused for memory that nobody uses.
     pub fn defrag_effort(&self, allocated: u64, waste: u64) -> u32 {
-        let settings = self.settings.load();
+        let settings = self.base.settings.load();
         if self.is_near_hard_limit() && waste > settings.memory.reserve() {
             return settings.config.active_defrag_cycle_max;
         }
@@ -81,7 +81,7 @@ impl Node {
 
     /// Whether buffers have begun to give way.
     pub fn is_near_hard_limit(&self) -> bool {
-        self.memory.last_free() < 2 * self.settings.load().memory.reserve() as i64
+        self.memory.last_free() < 2 * self.base.settings.load().memory.reserve() as i64
     }
 }
 

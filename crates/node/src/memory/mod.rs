@@ -17,94 +17,19 @@ pub(crate) mod requests;
 
 pub use defrag::DefragStats;
 
-use crate::{Node, Settings, lock};
+use crate::Node;
+use crate::base::lock;
+use crate::base::memory_limits::{LARGE_BYTES, MemoryBudget, MemoryLimit};
+use crate::base::settings::Settings;
 use config::Config;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock};
-
-/// Requests and replies below this size are never refused for their size.
-const LARGE_BYTES: usize = 256 << 10;
 
 /// Between two measurements, requests bring at most this fraction of the memory that is left.
 const UNMEASURED_DIVISOR: u64 = 16;
 
 /// [`Node::free_memory`] without a hard limit.
 const UNLIMITED: i64 = i64::MAX / 4;
-
-/// The memory that the process may have. The default is an unknown amount.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MemoryLimit {
-    /// The cgroup's limit, if it is below the machine's memory.
-    pub container: Option<u64>,
-    /// The machine's memory.
-    pub physical: u64,
-    /// The machine's swap space.
-    pub swap: u64,
-}
-
-impl MemoryLimit {
-    /// What a percentage in `maxmemory` refers to.
-    pub fn total(&self) -> u64 {
-        self.container.unwrap_or(self.physical)
-    }
-}
-
-/// The limits that follow from the configuration and the [`MemoryLimit`], in bytes; 0 = none.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct MemoryBudget {
-    /// Where the process would be killed. Outside a container it is watched only if `maxmemory` is set.
-    pub hard: u64,
-    /// `maxmemory`, lowered if it is too close to the hard limit.
-    pub data: u64,
-    /// The hard limit is a container's.
-    pub is_container: bool,
-    /// `tracking-table-max-keys`; its default is lowered to fit a share.
-    pub tracking_keys: u64,
-}
-
-impl MemoryBudget {
-    pub(crate) fn new(config: &Config, limit: MemoryLimit) -> MemoryBudget {
-        const DEFAULT_TRACKING_KEYS: u64 = 1_000_000;
-        const TRACKED_KEY_BYTES: u64 = 128;
-        let maxmemory = config.maxmemory.bytes;
-        let machine = if maxmemory > 0 { limit.physical + limit.swap } else { 0 };
-        let mut budget = MemoryBudget {
-            hard: limit.container.unwrap_or(machine),
-            data: maxmemory,
-            is_container: limit.container.is_some(),
-            tracking_keys: config.tracking_table_max_keys,
-        };
-        if budget.hard > 0 {
-            let most = budget.hard.saturating_sub(3 * budget.reserve()).max(budget.hard / 2);
-            budget.data = maxmemory.min(most);
-        }
-        if budget.tracking_keys == DEFAULT_TRACKING_KEYS {
-            budget.tracking_keys = DEFAULT_TRACKING_KEYS.min(budget.share() / TRACKED_KEY_BYTES);
-        }
-        budget
-    }
-
-    /// What stays free below the hard limit, for the kernel and for what is allocated between two checks.
-    pub fn reserve(&self) -> u64 {
-        self.hard / 32 + (4 << 20).min(self.hard / 8)
-    }
-
-    /// How much of `maxmemory` one kind of buffer may take from the data: a tenth, and at least 1 MiB.
-    pub fn share(&self) -> u64 {
-        if self.data == 0 { u64::MAX } else { (self.data / 10).max(1 << 20) }
-    }
-
-    /// The most that one command may store. It would evict every key for more.
-    pub(crate) fn value_max(&self) -> u64 {
-        if self.data == 0 { u64::MAX } else { self.data.max(LARGE_BYTES as u64) }
-    }
-
-    /// Whether there is any limit.
-    #[inline]
-    pub fn is_limited(&self) -> bool {
-        self.hard | self.data != 0
-    }
-}
 
 /// What gives way near the hard limit, in this order.
 #[derive(Clone, Copy, Debug)]
@@ -119,7 +44,6 @@ pub enum Buffer {
 
 /// The state of this module.
 pub(crate) struct Memory {
-    limit: Mutex<MemoryLimit>,
     /// Resident bytes beyond those in use, at the last measurement.
     overhead: AtomicU64,
     /// The bytes of all requests until then.
@@ -139,7 +63,6 @@ pub(crate) struct Memory {
 impl Default for Memory {
     fn default() -> Memory {
         Memory {
-            limit: Mutex::default(),
             overhead: AtomicU64::new(0),
             measured_input: AtomicU64::new(0),
             free: AtomicI64::new(UNLIMITED),
@@ -153,10 +76,6 @@ impl Default for Memory {
 }
 
 impl Memory {
-    pub(crate) fn limit(&self) -> MemoryLimit {
-        *lock(&self.limit)
-    }
-
     /// [`Node::free_memory`] as of its last call.
     #[inline]
     pub(crate) fn last_free(&self) -> i64 {
@@ -180,11 +99,11 @@ impl Memory {
 impl Node {
     /// Tells the node how much memory the process may have, at the start and when that changes.
     pub fn set_memory_limit(&self, limit: MemoryLimit) {
-        if std::mem::replace(&mut *lock(&self.memory.limit), limit) != limit {
+        if std::mem::replace(&mut *lock(&self.base.memory_limit), limit) != limit {
             if limit.total() > 0 {
                 self.memory
                     .gauge
-                    .get_or_init(|| requests::Gauge::leak(&self.host))
+                    .get_or_init(|| requests::Gauge::leak(&self.base.host))
                     .set_limit(limit);
             }
             self.publish_settings();
@@ -194,7 +113,7 @@ impl Node {
 
     /// What an operator should know about `maxmemory` and the container's limit.
     pub fn memory_warning(&self) -> Option<String> {
-        let Settings { config, memory, .. } = &**self.settings.load();
+        let Settings { config, memory, .. } = &**self.base.settings.load();
         let (limit, data) = (memory.hard >> 20, memory.data >> 20);
         if config.maxmemory.bytes == 0 && memory.is_container {
             return Some(format!(
@@ -213,12 +132,12 @@ impl Node {
         if let Some(gauge) = self.memory.gauge.get() {
             gauge.note_resident(bytes);
         }
-        self.memory.overhead.store(bytes.saturating_sub(self.host.used_memory()), Relaxed);
+        self.memory.overhead.store(bytes.saturating_sub(self.base.host.used_memory()), Relaxed);
         self.memory.measured_input.store(self.input_bytes(), Relaxed);
     }
 
     fn input_bytes(&self) -> u64 {
-        self.stats.sum(|worker| &worker.net_input)
+        self.base.stats.sum(|worker| &worker.net_input)
     }
 
     /// [`Node::free_memory`], after a new measurement if many requests have come since the last. A cache that evicts as much
@@ -229,7 +148,7 @@ impl Node {
         if unmeasured < (free.max(0) as u64 + budget.reserve()) / UNMEASURED_DIVISOR {
             return free;
         }
-        self.note_resident(self.host.resident_memory());
+        self.note_resident(self.base.host.resident_memory());
         match self.free_memory() {
             ..0 => self.measure_free_memory(),
             free => free,
@@ -238,13 +157,13 @@ impl Node {
 
     /// Bytes up to the hard limit, less the reserve. Writes wait, or are refused, while it is negative.
     pub fn free_memory(&self) -> i64 {
-        let budget = self.settings.load().memory;
+        let budget = self.base.settings.load().memory;
         let taken =
-            || budget.reserve() + self.host.used_memory() + self.memory.overhead.load(Relaxed);
+            || budget.reserve() + self.base.host.used_memory() + self.memory.overhead.load(Relaxed);
         let free = if budget.hard == 0 { UNLIMITED } else { budget.hard as i64 - taken() as i64 };
         self.memory.free.store(free, Relaxed);
         if (free < 0) != (self.memory.short_since_us.load(Relaxed) != 0) {
-            let since = if free < 0 { self.host.mono_us().max(1) } else { 0 };
+            let since = if free < 0 { self.base.host.mono_us().max(1) } else { 0 };
             self.memory.short_since_us.store(since, Relaxed);
         }
         free
@@ -254,13 +173,13 @@ impl Node {
     pub(crate) fn shortage_ms(&self) -> u64 {
         match self.memory.short_since_us.load(Relaxed) {
             0 => 0,
-            since => self.host.mono_us().saturating_sub(since) / 1000,
+            since => self.base.host.mono_us().saturating_sub(since) / 1000,
         }
     }
 
     /// The most that a buffer may hold now without the process being killed, given the bytes that it has.
     pub fn allowance(&self, buffer: Buffer, held: u64) -> u64 {
-        let reserve = self.settings.load().memory.reserve();
+        let reserve = self.base.settings.load().memory.reserve();
         let up_to =
             |margin: u64| held.saturating_add_signed(self.memory.last_free() - margin as i64);
         match buffer {
@@ -282,14 +201,14 @@ impl Node {
     /// The last measurement may still count pages that an earlier request has freed, so no refusal rests on it.
     #[cold]
     fn measure_free_memory(&self) -> i64 {
-        self.host.purge_memory();
-        self.note_resident(self.host.resident_memory());
+        self.base.host.purge_memory();
+        self.note_resident(self.base.host.resident_memory());
         self.free_memory()
     }
 
     /// Whether a full sync may load the master's data before it frees this node's.
     pub fn has_memory_for_second_copy(&self) -> bool {
-        self.host.used_memory() as i64 <= self.free_memory()
+        self.base.host.used_memory() as i64 <= self.free_memory()
     }
 
     /// Whether a write or transaction of this size can be stored, if need be after evicting all else.
@@ -301,7 +220,7 @@ impl Node {
 
     /// Fits the backlog and the replicas' output limit to the free memory. Call it often, without stripes.
     pub fn fit_buffers(&self) {
-        let settings = self.settings.load_full();
+        let settings = self.base.settings.load_full();
         self.free_memory();
         self.memory.gauge.get().inspect(|gauge| gauge.refresh());
         self.fit_backlog(&settings);
@@ -310,42 +229,14 @@ impl Node {
         let is_lower = allowed < if configured == 0 { settings.memory.hard } else { configured };
         // CONFIG SET stores its options under this lock, and they must not be replaced with older ones.
         if (is_lower || self.memory.limits_replicas.load(Relaxed))
-            && let Ok(_config) = self.config_lock.try_lock()
+            && let Ok(_config) = self.base.config_lock.try_lock()
         {
-            let mut options = crate::master_options(&self.settings.load().config);
+            let mut options = ha::master_options(&self.base.settings.load().config);
             if is_lower {
                 options.output_limit.hard_bytes = allowed;
             }
-            self.repl().master().set_options(self.host.now().mono(), options);
+            self.ha.repl().master().set_options(self.base.host.now().mono(), options);
             self.memory.limits_replicas.store(is_lower, Relaxed);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use config::Maxmemory;
-
-    const MB: u64 = 1 << 20;
-
-    fn budget(maxmemory: u64, container: Option<u64>) -> MemoryBudget {
-        let config = Config { maxmemory: Maxmemory::bytes(maxmemory), ..Config::default() };
-        MemoryBudget::new(&config, MemoryLimit { container, physical: 4096 * MB, swap: 1024 * MB })
-    }
-
-    #[test]
-    fn without_maxmemory_and_container_nothing_is_limited() {
-        let budget = budget(0, None);
-        assert!(!budget.is_limited());
-        assert_eq!((budget.share(), budget.tracking_keys), (u64::MAX, 1_000_000));
-    }
-
-    #[test]
-    fn maxmemory_is_lowered_only_near_the_hard_limit() {
-        assert_eq!(budget(192 * MB, Some(256 * MB)).data, 192 * MB);
-        assert_eq!(budget(1024 * MB, Some(256 * MB)).data, 220 * MB);
-        assert_eq!(budget(4096 * MB, None).data, 4096 * MB);
-        assert_eq!(budget(0, Some(256 * MB)).data, 0);
     }
 }

@@ -6,8 +6,8 @@
 //! 2. A command that is refused has had no effect. The other commands of its transaction or script keep theirs.
 //! 3. A command from a master, the AOF or a slot import has no quota.
 
-use super::{LARGE_BYTES, MemoryBudget, MemoryLimit};
-use crate::Host;
+use crate::base::host::Host;
+use crate::base::memory_limits::{LARGE_BYTES, MemoryBudget, MemoryLimit};
 use commands::{CommandError, CommandSpec, Flags, Group};
 use resp::{Args, FreeMemory, NoMemory, Quota, Reply, ReplyMark};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

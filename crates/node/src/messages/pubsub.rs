@@ -4,9 +4,9 @@
 //! each listener's worker. Shard channels have names of their own, and no pattern matches them. What is
 //! published on another node of a cluster comes from the driver of its bus.
 
+use crate::base::lock;
 use crate::base::mailbox::{Mailbox, Message};
 use crate::clients::info::ClientInfo;
-use crate::lock;
 use hashbrown::HashMap;
 use resp::{Protocol, Reply};
 use std::collections::BTreeMap;
@@ -303,7 +303,7 @@ impl PubSub {
         };
         // The order in which a router's subscriber gets them again after a failover.
         matching.sort_unstable_by_key(|(pattern, _)| *pattern);
-        let mailbox = |worker: usize| node.mailboxes.get(worker);
+        let mailbox = |worker: usize| node.base.mailboxes.get(worker);
         if matching.is_empty() {
             return direct
                 .map_or(0, |listeners| event.to_all(listeners, audience, mailbox, own, own_out));
@@ -311,7 +311,7 @@ impl PubSub {
         // A client that gets the message several times gets all of them in one piece, as from a
         // server with one thread: what it sends upon the first comes too late to part them.
         let mut receivers = 0;
-        let limit = node.settings.load().config.client_output_buffer_limit.pubsub.hard_bytes;
+        let limit = node.base.settings.load().config.client_output_buffer_limit.pubsub.hard_bytes;
         let mut deliveries: BTreeMap<u64, (usize, Reply)> = BTreeMap::new();
         let mut deliver = |client: &ClientInfo, pattern: Option<&[u8]>| {
             receivers += 1;
@@ -369,7 +369,7 @@ impl PubSub {
             }
         }
         for (client, (worker, reply)) in deliveries {
-            node.tell_worker(worker, Message::Push { client, bytes: reply.into_bytes() });
+            node.base.tell_worker(worker, Message::Push { client, bytes: reply.into_bytes() });
         }
     }
 

@@ -22,7 +22,10 @@
 //! mailboxes.
 //! Source: redis 7.0 `tracking.c`.
 
-use crate::{ClientInfo, Message, Node, Session, lock};
+use crate::base::lock;
+use crate::base::mailbox::Message;
+use crate::clients::info::ClientInfo;
+use crate::{Node, Session};
 use hashbrown::HashTable;
 use keyspace::Keyspace;
 use resp::{Protocol, Reply};
@@ -419,7 +422,7 @@ impl Node {
     /// Goes on with what commands have left of too many keys; called from time to time.
     pub fn check_tracking(&self) {
         if self.tracking.is_active() {
-            let max = self.settings.load().memory.tracking_keys;
+            let max = self.base.settings.load().memory.tracking_keys;
             self.limit_tracking(max, &mut Own { id: 0, after: &mut Vec::new() });
         }
     }
@@ -479,7 +482,7 @@ impl Node {
         if receiver.id == own.id {
             own.after.extend_from_slice(&bytes);
         } else {
-            self.tell_worker(receiver.worker(), Message::Push { client: receiver.id, bytes });
+            self.base.tell_worker(receiver.worker(), Message::Push { client: receiver.id, bytes });
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The subscriptions by which a router follows a shard's ring for one client (`ROUTER FEED`).
 
-use crate::Topic;
-use crate::messages::pubsub::{Event, WORDS};
+use crate::messages::pubsub::{Event, Topic, WORDS};
 use commands::CommandError;
 use resp::{Args, Reply};
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@
 //! Invariant: a slot does not begin to leave while a router's client watches one of its keys, and no WATCH begins while the slot waits.
 //! A WATCH that stays open for longer than [`PATIENCE_MS`] is aborted.
 
-use crate::lock;
+use crate::base::lock;
 use cluster::{Redirect, SlotSet};
 use commands::CommandError;
 use resp::Args;

@@ -7,11 +7,13 @@
 //! admitted before and still waits for its stripes is judged again. So whoever holds a slot's stripe
 //! after its loss was published sees all writes that were ever acknowledged there.
 
+use crate::base::lock;
+use crate::base::mailbox::Message;
 use crate::exec::block::WaitFor;
 use crate::exec::connection::BlockedOn;
 use crate::messages::pubsub::Topic;
 use crate::slots::slot_stats::SlotStats;
-use crate::{Message, Node, Session, lock};
+use crate::{Node, Session};
 use arc_swap::ArcSwapOption;
 use cluster::{
     Cluster, ConnId, EndpointType, Facts, FollowWhy, NodeId, Now, Options, Output, PersistToken,
@@ -229,7 +231,7 @@ impl Node {
                 }
             }
             let (bytes, position) = (reply.into_bytes(), replication::Position::START);
-            self.tell_worker(
+            self.base.tell_worker(
                 worker,
                 Message::Unblock { client, ticket, bytes, position, refused: false },
             );
@@ -240,7 +242,7 @@ impl Node {
     pub fn drive_cluster<T>(&self, call: impl FnOnce(&mut Cluster, Now) -> T) -> T {
         let mut machine = self.cluster.lock();
         // The time is read under the lock, so that it never runs backwards for the machine.
-        let now = self.host.now();
+        let now = self.base.host.now();
         let result = call(&mut machine, Now { mono: now.mono(), unix: now.unix() });
         self.publish_routes(&machine);
         result
@@ -249,8 +251,8 @@ impl Node {
     /// The machine knows what others had to say until now. Nobody takes this node's place before it was
     /// silent for its time-out; so for that long its routes hold.
     pub fn trust_routes(&self) {
-        let timeout_ms = self.settings.load().config.cluster_node_timeout.max(500);
-        let until = self.host.mono_us().saturating_add(timeout_ms.saturating_mul(1000));
+        let timeout_ms = self.base.settings.load().config.cluster_node_timeout.max(500);
+        let until = self.base.host.mono_us().saturating_add(timeout_ms.saturating_mul(1000));
         self.cluster.trusted_until.store(until, Ordering::Relaxed);
     }
 
@@ -258,7 +260,7 @@ impl Node {
     pub fn next_cluster_output(&self) -> Option<Output> {
         let output = self.cluster.lock().poll_output();
         if let Some(Output::SlotsLost { slots, delete: true }) = &output {
-            crate::lock(&self.cluster.emptying).push_back(slots.clone());
+            crate::base::lock(&self.cluster.emptying).push_back(slots.clone());
         }
         output
     }
@@ -271,9 +273,13 @@ impl Node {
         // Before the state of the link that it is about.
         let followed = self.cluster.followed.load(Ordering::Acquire);
         let paused = (paused != 0).then_some(paused);
-        let facts =
-            self.repl().link().cluster_facts(self.now().mono(), repl_offset, followed, paused);
-        let config = &self.settings().config;
+        let facts = self.ha.repl().link().cluster_facts(
+            self.base.now().mono(),
+            repl_offset,
+            followed,
+            paused,
+        );
+        let config = &self.base.settings().config;
         let has_aof =
             config.was_told_aof() && config.replication_mode != config::ReplicationMode::Async;
         Facts { has_aof, ..facts }
@@ -284,12 +290,12 @@ impl Node {
         if self.cluster.published.load(Ordering::Relaxed) == version {
             return;
         }
-        if !machine.is_replica() && self.is_replica() {
+        if !machine.is_replica() && self.ha.is_replica() {
             // What it took over it serves when the data side leads: the driver comes back then.
             return;
         }
         self.cluster.published.store(version, Ordering::Relaxed);
-        let routes = machine.routes(endpoint_type(&self.settings.load().config));
+        let routes = machine.routes(endpoint_type(&self.base.settings.load().config));
         if self.cluster.routes.load().as_deref() == Some(&routes) {
             return;
         }
@@ -299,17 +305,17 @@ impl Node {
         let routes = Arc::new(routes);
         let old = self.cluster.routes.swap(Some(Arc::clone(&routes)));
         self.cluster.slot_stats.note_routes(old.as_deref(), &routes);
-        self.role().next_era();
+        self.ha.role().next_era();
         old.iter().for_each(|old| self.follow_ownership(old, &routes));
         if old.is_some_and(|old| old.any_held()) {
             // Somebody may wait to hear where its slots are now.
-            self.tell_workers(|| Message::Resume);
+            self.base.tell_workers(|| Message::Resume);
         }
     }
 
     /// Settings have changed that the machine, or what is shown of it, depends on.
     pub fn cluster_settings_changed(&self) {
-        let config = &self.settings.load_full().config;
+        let config = &self.base.settings.load_full().config;
         self.call_cluster(|machine, now| {
             let old = machine.options();
             let options = cluster_options(config, old.seed, old.myid, old.shard);
@@ -356,26 +362,18 @@ impl Node {
         self.drive_cluster(|_, _| {});
     }
 
-    /// The data were emptied: nobody can go on from the history that they had.
-    pub fn forget_history(&self) {
-        let id = self.host.random_hex(40);
-        if let Some(id) = replication::ReplId::parse(id.as_bytes()) {
-            self.log.change_replid(id);
-        }
-    }
-
     /// Holds writes back for a handover. When this returns, the log's end stands still.
     pub fn pause_for_handover(&self, pause: u64, ms: u64) {
         let _held = self.keyspace.hold(self.keyspace.all());
         self.ha().role_input(Input::ClusterPause(ms));
-        self.repl().master().hold_pings(true);
+        self.ha.repl().master().hold_pings(true);
         self.cluster.paused.store(pause, Ordering::Release);
     }
 
     /// The handover is over.
     pub fn resume_after_handover(&self) {
         self.cluster.paused.store(0, Ordering::Release);
-        self.repl().master().hold_pings(false);
+        self.ha.repl().master().hold_pings(false);
         self.ha().role_input(Input::ClusterResume);
     }
 
@@ -389,25 +387,25 @@ impl Node {
         for channel in channels.into_iter().filter(|channel| lost(channel)) {
             for client in self.pubsub.close_shard_channel(&channel) {
                 let channel = channel.clone();
-                self.tell_worker(
+                self.base.tell_worker(
                     client.worker(),
                     Message::LeaveShard { client: client.id, channel },
                 );
             }
         }
-        if delete && !self.is_replica() {
+        if delete && !self.ha.is_replica() {
             slots.iter().for_each(|slot| self.delete_slot(*slot, between));
         }
     }
 
     /// The oldest [`Output::SlotsLost`] with `delete` has been carried out.
     pub fn slots_emptied(&self) {
-        crate::lock(&self.cluster.emptying).pop_front();
+        crate::base::lock(&self.cluster.emptying).pop_front();
     }
 
     /// Whether keys that come to this slot would be deleted with its former ones.
     pub(crate) fn is_being_emptied(&self, slot: u16) -> bool {
-        crate::lock(&self.cluster.emptying).iter().any(|slots| slots.contains(&slot))
+        crate::base::lock(&self.cluster.emptying).iter().any(|slots| slots.contains(&slot))
     }
 
     /// Ends the waits of those whose keys are served elsewhere by now.
@@ -466,8 +464,8 @@ impl Node {
     }
 
     /// A connection's side of the cluster: TLS or not. Its own address tells by which port it came.
-    pub(crate) fn uses_tls(&self, client: &crate::ClientInfo) -> bool {
-        let tls_port = self.settings.load().config.tls_port;
+    pub(crate) fn uses_tls(&self, client: &crate::clients::info::ClientInfo) -> bool {
+        let tls_port = self.base.settings.load().config.tls_port;
         let port = client.laddr.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
         tls_port != 0 && !client.unix && port == Some(tls_port)
     }
@@ -491,7 +489,7 @@ impl Node {
         let Some(routes) = self.cluster.routes().filter(|_| self.keyspace.key_count() > 0) else {
             return false;
         };
-        let mut keys = self.all_keys();
+        let mut keys = self.base.all_keys();
         let mut slots = (0..cluster::SLOTS)
             .filter(|slot| routes.place(*slot).is_some_and(|place| place.my_master));
         slots.all(|slot| self.keys_in_slot(&mut keys, slot) == 0)
@@ -501,19 +499,19 @@ impl Node {
     fn delete_slot(&self, slot: u16, between: &mut dyn FnMut()) {
         const AT_ONCE: usize = 64;
         let stripe = self.keyspace.stripe_of_slot(slot);
-        let lazy = self.settings.load().config.lazyfree_lazy_server_del;
+        let lazy = self.base.settings.load().config.lazyfree_lazy_server_del;
         for db in 0..self.keyspace.databases() {
             let mut more = true;
             while more {
                 let mut held = self.keyspace.hold(StripeMask::of(stripe));
-                if self.is_replica() || self.cluster.routes().is_some_and(|r| r.is_mine(slot)) {
+                if self.ha.is_replica() || self.cluster.routes().is_some_and(|r| r.is_mine(slot)) {
                     // The data are the new master's from now on, or the slot has come back.
                     return;
                 }
                 if held.stripe(stripe).db(db).slot_len(slot) == 0 {
                     break;
                 }
-                if self.in_sync().is_on() && self.cluster.lock().keeps_keys(slot) {
+                if self.ha.in_sync().is_on() && self.cluster.lock().keeps_keys(slot) {
                     return;
                 }
                 let mut gone = Vec::new();
@@ -525,20 +523,5 @@ impl Node {
                 between();
             }
         }
-    }
-
-    pub(crate) fn all_keys(&self) -> keyspace::Keys<'_> {
-        self.keys_of(self.keyspace.hold(self.keyspace.all()))
-    }
-
-    pub(crate) fn keys_of<'k>(&self, held: keyspace::Held<'k>) -> keyspace::Keys<'k> {
-        let options = keyspace::KeyOptions {
-            now: self.host.now().unix(),
-            expire: keyspace::ExpireRule::Ignore,
-            notify: 0,
-            touch: false,
-            policy: self.settings.load().policy,
-        };
-        keyspace::Keys::new(held, 0, options)
     }
 }

@@ -8,7 +8,8 @@
 //! Rejected: a connection that belongs to the move, as a replica's does. It would need a place among
 //! replicas, where it would be counted as one.
 
-use crate::{Node, lock};
+use crate::Node;
+use crate::base::lock;
 use cluster::{NodeId, SlotSet};
 use commands::keys_of;
 use commands::numbered::flushed_by_prefix;
@@ -123,7 +124,7 @@ impl Export {
     /// The next bytes.
     fn read(&self, node: &Node) -> Result<Piece, String> {
         let mut state = lock(&self.state);
-        state.last_read = node.host.now().mono();
+        state.last_read = node.base.host.now().mono();
         if let Some(why) = &state.ended {
             return Err(why.clone());
         }
@@ -236,7 +237,7 @@ pub struct Exports(Mutex<BTreeMap<NodeId, Arc<Export>>>);
 impl Node {
     /// Another node begins to copy these slots.
     pub(crate) fn begin_export(&self, id: NodeId, slots: SlotSet) {
-        let state = State { last_read: self.host.now().mono(), ..State::default() };
+        let state = State { last_read: self.base.host.now().mono(), ..State::default() };
         let export = Arc::new(Export { id, slots, state: Mutex::new(state) });
         if let Some(old) = lock(&self.exports.0).insert(id, Arc::clone(&export)) {
             old.end("the migration was restarted");
@@ -265,19 +266,7 @@ impl Node {
         drop(exports);
         for id in gone {
             self.end_export(&id, "the reader disconnected");
-            self.moves.end(&id, self.host.now().unix(), Err("the target is gone"));
+            self.moves.end(&id, self.base.host.now().unix(), Err("the target is gone"));
         }
-    }
-
-    /// The log is to keep what is written from now on, also without any replica: for as long as it has a cursor.
-    pub fn keep_log(&self) -> Option<Cursor> {
-        // Who writes looks at this under a stripe.
-        let _held = self.keyspace.hold(self.keyspace.all());
-        if !self.log.backlog_active()
-            && let Some(id) = ReplId::parse(self.host.random_hex(40).as_bytes())
-        {
-            self.log.create_backlog(id);
-        }
-        self.log.cursor_at(self.log.offset())
     }
 }

@@ -1,6 +1,7 @@
 //! The status of atomic slot migrations, for CLUSTER MIGRATION STATUS.
 
-use crate::{Node, lock};
+use crate::Node;
+use crate::base::lock;
 use cluster::{NodeId, SlotSet};
 use role::Writes;
 use std::collections::VecDeque;
@@ -17,7 +18,7 @@ impl Node {
     /// Whether this node may give or take slots. A handover is a write on both sides: a master that accepts none may
     /// lack data that its replicas have, or be about to be replaced by one.
     pub fn may_hand_over_slots(&self) -> bool {
-        self.role().writes() == Writes::Serve
+        self.ha.role().writes() == Writes::Serve
             && self.cluster.routes().is_some_and(|routes| !routes.down)
     }
 }

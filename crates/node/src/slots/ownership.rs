@@ -29,7 +29,7 @@ impl Node {
 
     /// Logs one of the [`Markers`]. A stripe is held.
     pub(crate) fn log_copies_marker(&self, commands: &[u8]) {
-        if self.log.wants_stream() && !self.is_replica() {
+        if self.log.wants_stream() && !self.ha.is_replica() {
             let part = Part { db: None, commands, count: 1, targets: Targets::REPLICAS };
             self.log.append(&AppendRecord::new(&[part]));
         }
@@ -63,7 +63,7 @@ impl Node {
             self.flush_caches();
         }
         if !new.replica && (0..SLOTS).any(|slot| old.is_mine(slot) != new.is_mine(slot)) {
-            self.replay.routers.renew_wait(self.now().mono());
+            self.replay.routers.renew_wait(self.base.now().mono());
             let was_away = |slot| !old.is_of_shard(slot) && old.place(slot).is_some();
             let gained = (0..SLOTS).filter(|&slot| was_away(slot) && new.is_mine(slot));
             self.log.mark_gained(&SlotSet::from_iter(gained).ranges());

@@ -1,6 +1,6 @@
 //! The settings and measurements of a node that belongs to a group with shards (`redoubt node --shards`).
 
-use crate::lock;
+use crate::base::lock;
 use structures::Entry;
 
 use keyspace::{Database, DbStripe, Evictable, Keyspace, StripeMask};
@@ -101,7 +101,7 @@ impl Sizes {
     /// Samples one stripe after another. `None` if one is taken and `gives_up` says so.
     pub fn sample(
         keyspace: &Keyspace,
-        settings: &crate::Settings,
+        settings: &crate::base::settings::Settings,
         prng: &mut Prng,
         gives_up: &dyn Fn() -> bool,
     ) -> Option<Sizes> {

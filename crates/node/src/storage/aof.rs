@@ -3,8 +3,10 @@
 //! The server writes the file from [`replication::Log::take_file`], on the AOF thread or on workers that have replies to
 //! send. It reports positions to [`replication::commit`] and everything else here.
 
+use crate::Node;
+use crate::base::lock;
 use crate::storage::fsync_times::FsyncHistory;
-use crate::{Node, SyncGroup, lock};
+use crate::storage::group_commit::SyncGroup;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
@@ -255,11 +257,11 @@ impl Aof {
 impl Node {
     /// Changes the AOF's state. Turning it off fails the WAITAOF calls that wait for it.
     pub fn set_aof_state(&self, state: AofState) {
-        self.commit().set_aof_complete(state == AofState::On);
+        self.ha.commit().set_aof_complete(state == AofState::On);
         let before = self.aof.state.swap(state as u8, AcqRel);
         self.log.set_file_whole(state == AofState::On);
         if before == AofState::WaitRewrite as u8 && state == AofState::Off {
-            self.resume_held();
+            self.base.resume_held();
         }
         if state == AofState::Off {
             self.open_gate();
@@ -269,12 +271,12 @@ impl Node {
     /// Runs an fsync for which replies wait. Its time counts from `began_us`, when the write before it began, since either may
     /// stall. Beside this node's own snapshot, that time says little about the disk.
     pub fn timed_fsync<T>(&self, began_us: u64, fsync: impl FnOnce() -> T) -> T {
-        let result = self.aof.while_syncing(|| self.timed(&["aof-fsync-always"], fsync));
+        let result = self.aof.while_syncing(|| self.base.timed(&["aof-fsync-always"], fsync));
         if !self.aof.is_rewriting()
             && !self.persistence().is_saving()
             && !self.persistence().is_transferring()
         {
-            let now = self.host().mono_us();
+            let now = self.base.host.mono_us();
             lock(&self.aof.fsyncs).note(now, now - began_us);
         }
         result
@@ -282,19 +284,14 @@ impl Node {
 
     /// The usual, the frequent and the rare time of those fsyncs lately, in microseconds.
     pub fn fsync_times(&self) -> Option<[u64; 3]> {
-        lock(&self.aof.fsyncs).times(self.host().mono_us())
-    }
-
-    /// Has the workers admit held requests again.
-    pub fn resume_held(&self) {
-        self.tell_workers(|| crate::Message::Resume);
+        lock(&self.aof.fsyncs).times(self.base.host.mono_us())
     }
 
     /// Records that writing fails, or works again (`None`). True if that is a change.
     pub fn set_aof_error(&self, reason: Option<String>) -> bool {
         let (mut error, failed) = (lock(&self.aof.error), reason.is_some());
         *error = reason;
-        self.commit().set_disk_failed(failed);
+        self.ha.commit().set_disk_failed(failed);
         self.aof.has_error.swap(failed, AcqRel) != failed
     }
 
@@ -317,16 +314,16 @@ impl Node {
     /// the writer lock.
     pub fn note_fsynced(&self, position: u64, stream_offset: u64, commits: bool) {
         self.log.note_synced(position, stream_offset);
-        self.commit().set_fsynced(position, commits);
-        if self.in_sync().awaits_fsync() && self.is_replica() {
-            self.repl().wake_driver();
+        self.ha.commit().set_fsynced(position, commits);
+        if self.ha.in_sync().awaits_fsync() && self.ha.is_replica() {
+            self.ha.repl().wake_driver();
         }
     }
 
     /// Bytes of the log that are not in the AOF yet.
     #[inline]
     pub fn file_lag(&self) -> u64 {
-        self.log.file_position().saturating_sub(self.commit().written())
+        self.log.file_position().saturating_sub(self.ha.commit().written())
     }
 
     /// Bytes that wait in memory for the AOF.
@@ -345,11 +342,11 @@ impl Node {
 
     /// Derives from the settings who writes the AOF and what replies wait for. Call it under the writer lock.
     pub fn align_file_gate(&self) {
-        let always = self.settings.load().config.appendfsync == config::AppendFsync::Always;
+        let always = self.base.settings.load().config.appendfsync == config::AppendFsync::Always;
         let by_workers = self.aof.state() == AofState::On && !always && !self.aof.is_stalled();
         self.aof.by_workers.store(by_workers, Release);
-        if self.commit().align(always) {
-            self.wake_gated_workers();
+        if self.ha.commit().align(always) {
+            self.base.wake_gated_workers();
         }
     }
 

@@ -7,7 +7,7 @@ use stdx::UnixMs;
 impl Node {
     /// See [`replication::Log::backup_status`].
     pub fn backup_status(&self) -> Option<replication::BackupStatus> {
-        let now = self.now();
+        let now = self.base.now();
         self.log.backup_status(now.unix(), now.mono())
     }
 }
@@ -16,14 +16,14 @@ impl Node {
 #[inline]
 pub(crate) fn mark_time(node: &Node, now: UnixMs) {
     if node.log.wants_time_mark(now) {
-        node.log.mark_time(node.now().unix());
+        node.log.mark_time(node.base.now().unix());
     }
 }
 
 /// The same for a removal by the server itself, which has no reading of the clock at hand.
 pub(crate) fn mark_removal(node: &Node) {
     if node.log.backup_point().is_some() {
-        mark_time(node, node.now().unix());
+        mark_time(node, node.base.now().unix());
     }
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn mark_removal(node: &Node) {
 pub(crate) fn info(node: &Node, out: &mut Fields) {
     if let Some(status) = node.backup_status() {
         let age = |secs: Option<u64>| secs.map_or(-1, |secs| secs as i64);
-        out.add("backup_followers", node.repl().master().follower_count());
+        out.add("backup_followers", node.ha.repl().master().follower_count());
         out.add("backup_newest_time", status.point.secs());
         out.add("backup_age_seconds", age(status.age_secs));
         out.add("backup_gaps", status.gaps);

@@ -2,8 +2,10 @@
 //!
 //! That takes microseconds, unless the snapshot's thread is still at something else or a script holds a stripe.
 
+use crate::base::lock;
+use crate::base::mailbox::Message;
 use crate::exec::connection::BlockedOn;
-use crate::{After, Message, Node, NodeCtx, lock};
+use crate::{After, Node, NodeCtx};
 use replication::Position;
 use std::sync::Mutex;
 
@@ -46,7 +48,7 @@ impl DueSave {
     pub fn note_begun(&self, node: &Node) {
         let answers = lock(&self.0).take();
         for (worker, answer) in answers.into_iter().flatten() {
-            node.tell_worker(worker, answer);
+            node.base.tell_worker(worker, answer);
         }
     }
 }

@@ -5,7 +5,9 @@ mod schedule;
 
 pub use schedule::Schedule;
 
-use crate::{DueSave, Node, lock};
+use crate::Node;
+use crate::base::lock;
+use crate::storage::bgsave::DueSave;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::sync::{Mutex, RwLock};
@@ -342,21 +344,21 @@ impl Persistence {
 impl Node {
     /// Changes since the last successful save.
     pub fn dirty_since_save(&self) -> u64 {
-        self.dirty().saturating_sub(self.persistence.saves().dirty_at_save)
+        self.base.dirty().saturating_sub(self.persistence.saves().dirty_at_save)
     }
 
     /// The data set was just loaded from disk: replayed commands are not unsaved changes.
     pub fn mark_clean(&self) {
-        lock(&self.persistence.saves).dirty_at_save = self.dirty();
+        lock(&self.persistence.saves).dirty_at_save = self.base.dirty();
     }
 
     /// The load at startup has ended.
     pub fn mark_started(&self) {
-        lock(&self.persistence.saves).dirty_at_start = self.dirty();
+        lock(&self.persistence.saves).dirty_at_start = self.base.dirty();
     }
 
     /// Whether a command has changed the data since it was loaded at startup.
     pub(crate) fn has_written(&self) -> bool {
-        self.dirty() > self.persistence.saves().dirty_at_start
+        self.base.dirty() > self.persistence.saves().dirty_at_start
     }
 }

@@ -263,7 +263,7 @@ fn lines_of_the_configuration() {
     let error = kit.node.load_users_at_start(&[user_line(1, "user bob +foo")]).unwrap_err();
     assert_eq!(error, "Critical error while loading ACLs. Exiting.");
     assert!(kit.calls().contains(&"log 3 Error loading ACL rule '+foo' for the user named 'bob': Unknown command or category name in ACL".to_string()));
-    let config = &kit.node.settings.load_full().config;
+    let config = &kit.node.base.settings.load_full().config;
     assert_eq!(crate::check_user_lines(&[user_line(1, "user bob +foo")], config), Ok(()));
     let Err(LoadError::Line { number: 7, reason, .. }) =
         crate::check_user_lines(&[user_line(7, "user bob on bogus")], config)

@@ -35,7 +35,7 @@ fn file(kit: &Kit) -> Vec<String> {
 fn synced(kit: &Kit) {
     let position = kit.node.log.file_position();
     kit.node.note_fsynced(position, 0, true);
-    kit.node.wake_gated_workers();
+    kit.node.base.wake_gated_workers();
 }
 
 #[test]
@@ -68,11 +68,11 @@ fn replies_wait_for_what_they_show() {
     kit.worker.begin_turn();
     kit.line("set a 1");
     let mut wrote = kit.worker.take_dependence();
-    assert!(wrote.write > 0 && !kit.node.may_send(&mut wrote));
+    assert!(wrote.write > 0 && !kit.node.ha().may_send(&mut wrote));
     kit.line("get a");
     let mut read = kit.worker.take_dependence();
     assert_eq!(read, Dependency { read: wrote.write, ..Dependency::default() });
-    assert!(!kit.node.may_send(&mut read));
+    assert!(!kit.node.ha().may_send(&mut read));
     kit.line("ping");
     assert_eq!(kit.worker.take_dependence(), Dependency::default());
     kit.line("info");
@@ -83,9 +83,9 @@ fn replies_wait_for_what_they_show() {
     );
     kit.line("dbsize");
     assert!(kit.worker.take_dependence().read >= wrote.write);
-    kit.node.commit().register_worker(0);
+    kit.node.ha.commit().register_worker(0);
     synced(&kit);
-    assert!(kit.node.may_send(&mut wrote) && kit.node.may_send(&mut read));
+    assert!(kit.node.ha().may_send(&mut wrote) && kit.node.ha().may_send(&mut read));
     assert!(kit.messages().iter().any(|message| matches!(message, Message::OpenGate)));
 }
 
@@ -94,22 +94,22 @@ fn replies_wait_for_what_they_show() {
 fn a_push_waits_for_a_record_that_is_still_to_come() {
     let mut kit = kit();
     let mut other = crate::Worker::new(&kit.node, 0, 1);
-    assert!(kit.node.may_send(&mut kit.node.push_dependency(&kit.worker)));
+    assert!(kit.node.ha().may_send(&mut kit.node.push_dependency(&kit.worker)));
     kit.node.before_push(&mut other);
     let mut needs = kit.node.push_dependency(&kit.worker);
     // Later tickets that are back change nothing.
     kit.line("config set notify-keyspace-events KA");
     kit.line("set a 1");
     synced(&kit);
-    kit.node.commit().register_worker(0);
-    assert!(!kit.node.may_send(&mut needs));
+    kit.node.ha.commit().register_worker(0);
+    assert!(!kit.node.ha().may_send(&mut needs));
     kit.messages();
     kit.node.log.append_command(0, 0, b"*1\r\n$7\r\nflushdb\r\n");
     kit.node.after_pushes(&mut other);
     assert!(kit.messages().iter().any(|message| matches!(message, Message::OpenGate)));
-    assert!(!kit.node.may_send(&mut needs));
+    assert!(!kit.node.ha().may_send(&mut needs));
     synced(&kit);
-    assert!(kit.node.may_send(&mut needs));
+    assert!(kit.node.ha().may_send(&mut needs));
 }
 
 #[test]
@@ -126,8 +126,8 @@ fn a_full_disk_refuses_writers_and_lets_readers_go_on() {
         ("get a", "$1 1"),
         ("eval \"return redis.pcall('set', 'b', '1')\" 0", refused),
     ]);
-    assert!(!kit.node.may_send(&mut wrote), "the writer's own reply still waits");
-    assert!(kit.node.may_send(&mut Dependency { read: wrote.write, ..Dependency::default() }));
+    assert!(!kit.node.ha().may_send(&mut wrote), "the writer's own reply still waits");
+    assert!(kit.node.ha().may_send(&mut Dependency { read: wrote.write, ..Dependency::default() }));
     assert!(kit.node.set_aof_error(None));
     kit.check(&[("set b 1", "+OK"), ("ping", "+PONG")]);
 }
@@ -277,7 +277,7 @@ fn a_pause_holds_the_masters_stream_back() {
     };
     let mut feed = |kit: &mut Kit, line: &str| {
         let bytes = if line.is_empty() { Vec::new() } else { request(line) };
-        kit.worker.now = kit.node.host.now();
+        kit.worker.now = kit.node.base.host.now();
         applier.feed(&kit.node, &mut kit.worker, &bytes).expect("a good stream");
         let asked = std::mem::take(&mut applier.ack_wanted);
         (applier.is_held(), asked, kit.node.log.offset())

@@ -28,8 +28,8 @@ pub(super) fn kit(conf: &str) -> Kit {
     });
     let conf = NodesConf::parse(conf.as_bytes()).expect("a good file");
     let id = NodeId::parse(&[b'5'; 40]).expect("a name");
-    let options = cluster_options(&kit.node.settings.load().config, 1, id, id);
-    let now = kit.node.host.now();
+    let options = cluster_options(&kit.node.base.settings.load().config, 1, id, id);
+    let now = kit.node.base.host.now();
     let now = Now { mono: now.mono(), unix: now.unix() };
     let machine = Cluster::new(now, conf.as_ref(), options);
     if machine.is_replica() {
@@ -360,7 +360,7 @@ fn a_node_that_loads_its_data_shows_the_cluster() {
 #[test]
 fn who_comes_during_a_short_load_waits_for_its_end() {
     let mut kit = Kit::default();
-    kit.node.begin_sync_load(kit.node.host.now(), 0, false, 100);
+    kit.node.begin_sync_load(kit.node.base.host.now(), 0, false, 100);
     kit.check(&[("get k", "")]);
     assert_eq!(kit.next, crate::Next::Hold(crate::exec::connection::HoldReason::Loading));
     kit.advance(100);

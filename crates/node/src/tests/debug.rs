@@ -245,7 +245,7 @@ fn switches() {
             "crash segfault",
         ]
     );
-    assert!(kit.node.is_cron_paused() && !kit.node.debug.active_expire.load(Relaxed));
+    assert!(kit.node.base.is_cron_paused() && !kit.node.base.debug.active_expire.load(Relaxed));
     assert!(
         kit.text("info replication")
             .contains("\r\nmaster_replid:0123456789abcdef0123456789abcdef01234567\r\n")
@@ -269,12 +269,12 @@ fn switches() {
         ),
         ("debug quicklist-packed-threshold 100b", "+OK"),
     ]);
-    assert_eq!(kit.node.settings.load().env.limits.quicklist_packed_threshold, 100);
+    assert_eq!(kit.node.base.settings.load().env.limits.quicklist_packed_threshold, 100);
     kit.check(&[
         ("debug quicklist-packed-threshold 0", "+OK"),
         ("debug config-rewrite-force-all", "+OK"),
     ]);
-    assert_eq!(kit.node.settings.load().env.limits.quicklist_packed_threshold, 1 << 30);
+    assert_eq!(kit.node.base.settings.load().env.limits.quicklist_packed_threshold, 1 << 30);
     assert!(crate::lock(&kit.notes).config_file.contains("\nmaxclients 10000\n"));
 }
 

@@ -25,7 +25,7 @@ impl Shard {
         }
         let slot_of = |number| Database::Pinned(number).slot().expect("it is pinned");
         let number = (1..).find(|number| slot_of(*number) < 8192).expect("half of them");
-        let (mut router, cursor) = (kit.connect(), kit.node.keep_log().expect("a log"));
+        let (mut router, cursor) = (kit.connect(), kit.node.base.keep_log().expect("a log"));
         kit.line_of(&mut router, "hello 2 router");
         assert_eq!(kit.line_of(&mut router, &format!("router database {number}")), "+OK");
         let (prefix, slot) = (format!("{{redoubt-db{number}}}"), slot_of(number));
@@ -108,8 +108,8 @@ fn a_migration_passes_it_on_with_its_slot_and_survives_it_otherwise() {
     let moves = [("e".repeat(40), shard.slot), ("d".repeat(40), shard.slot + 1)];
     for (id, slot) in &moves {
         shard.kit.check(&[(&format!("cluster syncslots copy {id} {THEM} {slot} {slot}"), "+OK")]);
-        let export = crate::lock(&shard.kit.notes).exports.pop().expect("a snapshot was asked for");
-        export.begin(shard.kit.node.keep_log(), u64::MAX);
+        let export = crate::lock(&shard.kit.exports).pop().expect("a snapshot was asked for");
+        export.begin(shard.kit.node.base.keep_log(), u64::MAX);
         export.finish(Ok(()));
     }
     shard.fill();

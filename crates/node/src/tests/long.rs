@@ -103,12 +103,12 @@ fn a_command_on_a_taken_stripe_is_parked_without_a_trace() {
         before.iter().for_each(|line| drop(kit.line_of(&mut session, line)));
         let args = OwnedArgs::from_parts(&resp::split_args(last.as_bytes()).unwrap());
         let (node, mut reply) = (&kit.node, Reply::default());
-        let (stripe, commands) = (node.keyspace.stripe_of(b"k"), node.stats.total_commands());
+        let (stripe, commands) = (node.keyspace.stripe_of(b"k"), node.base.stats.total_commands());
         let held = node.keyspace.hold(StripeMask::of(stripe));
         kit.worker.mode = Mode::Long;
         let next = node.handle(&mut kit.worker, &mut session, &args.as_args(), &mut reply);
         assert_eq!(next, Next::Park(Obstacle::Stripe(stripe as u8)), "{last}");
-        assert!(reply.is_empty() && node.stats.total_commands() == commands);
+        assert!(reply.is_empty() && node.base.stats.total_commands() == commands);
         assert!(node.keyspace.taken().eq([stripe]));
         drop(held);
         let next = node.handle(&mut kit.worker, &mut session, &args.as_args(), &mut reply);

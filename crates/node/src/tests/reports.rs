@@ -265,7 +265,7 @@ fn monitors_see_transactions() {
 fn events_of_the_latency_monitor() {
     let mut kit = Kit::new(|config| config.latency_monitor_threshold = 5);
     kit.node.timed_file_write(|| kit.node.data_host().sleep_all(6_000));
-    kit.node.timed(&["aof-fsync-always"], || kit.node.data_host().sleep_all(4_000));
+    kit.node.base.timed(&["aof-fsync-always"], || kit.node.data_host().sleep_all(4_000));
     let shown = kit.line("latency latest");
     assert!(shown.contains("aof-write ") && shown.contains("aof-write-alone "), "{shown}");
     assert!(!shown.contains("fsync"), "{shown}");

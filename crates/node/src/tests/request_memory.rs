@@ -22,7 +22,7 @@ fn full_node() -> Kit {
     kit.line("XGROUP CREATE stream old 0");
     kit.line("XREADGROUP GROUP old c STREAMS stream >");
     kit.node.set_memory_limit(MemoryLimit { container: Some(LIMIT), physical: 1 << 30, swap: 0 });
-    lock(&kit.notes).memory.used_memory = LIMIT - kit.node.settings().memory.reserve();
+    lock(&kit.notes).memory.used_memory = LIMIT - kit.node.base.settings().memory.reserve();
     kit
 }
 
@@ -138,12 +138,15 @@ fn writes_stop_at_the_limit_although_no_cron_measures() {
     });
     let step = 64 << 10;
     loop {
-        kit.node.stats.workers[0].net_input.fetch_add(step, Relaxed);
+        kit.node.base.stats.workers[0].net_input.fetch_add(step, Relaxed);
         if kit.line("SET key value").starts_with("-OOM") {
             break;
         }
         lock(&kit.notes).fragmentation += step;
-        assert!(kit.node.host.resident_memory() < 59 << 20, "half a megabyte into the reserve");
+        assert!(
+            kit.node.base.host.resident_memory() < 59 << 20,
+            "half a megabyte into the reserve"
+        );
     }
-    assert!(kit.node.host.resident_memory() > 58 << 20);
+    assert!(kit.node.base.host.resident_memory() > 58 << 20);
 }

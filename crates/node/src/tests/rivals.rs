@@ -33,16 +33,16 @@ fn a_young_master_that_lacks_data_takes_no_writes() {
     // Until the replica is gone, or follows.
     assert_eq!(ask(&mut kit, &foreign, 0), LACKS);
     kit.advance(1000);
-    kit.node.ha().role_timeout(kit.node.host.now().mono());
+    kit.node.ha().role_timeout(kit.node.base.host.now().mono());
     assert_eq!(kit.line("set a 5"), REFUSED);
     kit.node.session_ended(&mut replica);
     kit.advance(1000);
-    kit.node.ha().role_timeout(kit.node.host.now().mono());
+    kit.node.ha().role_timeout(kit.node.base.host.now().mono());
     assert_eq!(kit.line("set a 5"), "+OK");
     // A master that everybody knows goes on.
     kit.advance(60_000);
     let mut replica = kit.connect();
     let question = format!("replconf holds-data {foreign} 0");
     assert_eq!(kit.line_of(&mut replica, &question), LACKS);
-    assert_eq!(kit.node.role().ask(role::RoleMachine::newer_replica), None);
+    assert_eq!(kit.node.ha.role().ask(role::RoleMachine::newer_replica), None);
 }

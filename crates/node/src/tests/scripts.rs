@@ -16,7 +16,7 @@ struct Caller<'a> {
 
 impl Caller<'_> {
     fn run<T: AsRef<[u8]>>(&mut self, argv: &[T]) -> String {
-        self.worker.now = self.node.host.now();
+        self.worker.now = self.node.base.host.now();
         let args = OwnedArgs::from_parts(argv);
         let mut reply = Reply::new(self.session.protocol);
         self.node.handle(self.worker, self.session, &args.as_args(), &mut reply);

@@ -12,8 +12,8 @@ const MOVE: &str = "eeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeee";
 
 /// What the thread of snapshots does, for a snapshot without keys.
 fn snapshot(kit: &Kit) -> Arc<Export> {
-    let export = crate::lock(&kit.notes).exports.pop().expect("a snapshot was asked for");
-    export.begin(kit.node.keep_log(), u64::MAX);
+    let export = crate::lock(&kit.exports).pop().expect("a snapshot was asked for");
+    export.begin(kit.node.base.keep_log(), u64::MAX);
     export
 }
 
@@ -111,10 +111,10 @@ fn a_target_runs_what_it_is_brought_and_judges_nothing() {
     let node = &kit.node;
     node.log.create_backlog(replication::ReplId::parse(&[b'a'; 40]).expect("an id"));
     let mut worker = Worker::new(node, 0, 1);
-    worker.now = node.host.now();
+    worker.now = node.base.host.now();
     let mut applier = ImportApplier::new(node, &worker, &[12182].into_iter().collect());
     let before = node.log.offset();
-    let late = node.host.now().unix().0 - 5;
+    let late = node.base.host.now().unix().0 - 5;
     let mut bytes = Vec::new();
     // `foo` is the other node's.
     resp::encode_command(&mut bytes, &["SET", "foo", "1"]);
@@ -222,7 +222,7 @@ struct WatchedShard {
 impl WatchedShard {
     fn new() -> WatchedShard {
         let [(master, its_clients), (replica, other_clients)] = [TWO, REPLICA].map(watched_kit);
-        let cursor = master.node.keep_log().expect("a log");
+        let cursor = master.node.base.keep_log().expect("a log");
         replica.node.log.adopt(replication::ReplId::parse(&[b'a'; 40]).expect("an id"), 0, 0);
         let link = StreamApplier::new(&replica.node, "10.0.0.2:7001".into(), 0, 0, 0);
         WatchedShard { master, replica, cursor, link, _clients: [its_clients, other_clients] }
@@ -248,7 +248,7 @@ fn copies_and_leftovers_raise_no_event_and_no_invalidation() {
     let node = &shard.master.node;
     let mut worker = Worker::new(node, 0, 1);
     let mut applier = ImportApplier::new(node, &worker, &[12182].into_iter().collect());
-    let (mut bytes, soon) = (Vec::new(), (node.host.now().unix().0 + 10).to_string());
+    let (mut bytes, soon) = (Vec::new(), (node.base.host.now().unix().0 + 10).to_string());
     // These keys are the other node's.
     resp::encode_command(&mut bytes, &["MSET", "foo", "1", "{foo}2", "2", "{foo}3", "3"]);
     resp::encode_command(&mut bytes, &["PEXPIREAT", "foo", &soon]);

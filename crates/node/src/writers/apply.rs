@@ -498,7 +498,7 @@ impl Node {
     /// Counts and logs such an error. `propagation-error-behavior` may want the process to end there.
     /// Source: redis 7.0 `networking.c:afterErrorReply`.
     pub fn note_stray_error(&self, to: Stray, reply: &[u8], command: &str) {
-        self.stats.unexpected_errors.fetch_add(1, Relaxed);
+        self.base.stats.unexpected_errors.fetch_add(1, Relaxed);
         let (from, whom) = match to {
             Stray::Master => ("replica", "master"),
             Stray::Replica => ("master", "replica"),
@@ -506,13 +506,13 @@ impl Node {
         };
         let text = String::from_utf8_lossy(reply.get(1..).unwrap_or_default());
         let text = errors::for_log(self, &text);
-        self.host.log(
+        self.base.host.log(
             3,
             &format!(
                 "== CRITICAL == This {from} is sending an error to its {whom}: '{text}' after processing the command '{command}'"
             ),
         );
-        let settings = self.settings.load();
+        let settings = self.base.settings.load();
         let behavior = settings.config.propagation_error_behavior;
         let ends = match to {
             Stray::Master => {
@@ -537,7 +537,7 @@ impl Node {
         }
         if worker.replay_errors.iter().any(|(name, error)| stops_stream(worker, name, error)) {
             // There is no rollback, so the data now matches no offset, and no snapshot may claim one.
-            self.repl().link().excluding_promotion(|| {
+            self.ha.repl().link().excluding_promotion(|| {
                 if worker.applied.is_compound && self.log.tenure() == worker.tenure {
                     self.log.discard_history();
                     self.replay.forget(self);

@@ -123,11 +123,11 @@ impl Node {
     }
 
     fn has_room(&self, worker: &mut Worker) -> bool {
-        if self.is_replica() && worker.settings.config.replica_ignore_maxmemory {
+        if self.ha.is_replica() && worker.settings.config.replica_ignore_maxmemory {
             return true;
         }
         let (now, input) =
-            (worker.now.mono_us, self.stats.workers[worker.index].net_input.load(Relaxed));
+            (worker.now.mono_us, self.base.stats.workers[worker.index].net_input.load(Relaxed));
         if now < worker.next_look.at_us && input < worker.next_look.at_input {
             // The last look may have counted what another thread held for a moment, such as the text of INFO.
             let fits = !self.eviction.over.load(Acquire) || self.excess(&worker.settings) == 0;
@@ -147,14 +147,14 @@ impl Node {
     /// Compares the memory in use with `maxmemory` and evicts what is too much, in bounded time.
     /// Called from time to time, without stripes, and when `maxmemory` has changed.
     pub fn check_memory(&self) {
-        let settings = self.settings.load_full();
+        let settings = self.base.settings.load_full();
         let config = &settings.config;
-        if settings.memory.data == 0 || (self.is_replica() && config.replica_ignore_maxmemory) {
+        if settings.memory.data == 0 || (self.ha.is_replica() && config.replica_ignore_maxmemory) {
             self.eviction.over.store(false, Release);
-            self.eviction.note(false, self.host.mono_us());
+            self.eviction.note(false, self.base.host.mono_us());
             return;
         }
-        self.make_room(&settings, self.host.now().unix());
+        self.make_room(&settings, self.base.host.now().unix());
     }
 
     /// Bytes in use for a running snapshot alone.
@@ -174,7 +174,7 @@ impl Node {
 
     /// Bytes in use that count against `maxmemory`.
     pub fn counted_memory(&self) -> u64 {
-        let settings = self.settings.load();
+        let settings = self.base.settings.load();
         // No key goes for these. They are looked at first: one may be closed in between.
         let going: u64 = self.clients_that_go().iter().map(|(_, bytes)| bytes).sum();
         let clients = || match settings.config.maxmemory_policy {
@@ -183,7 +183,7 @@ impl Node {
         };
         // A large reply may be booked or freed between the readings.
         let (clients_before, not_data) = (clients(), self.not_counted_for_evict() + going);
-        let used = self.host.settled_memory();
+        let used = self.base.host.settled_memory();
         used.saturating_sub(not_data + clients_before.max(clients()))
     }
 
@@ -208,14 +208,14 @@ impl Node {
     /// Whether a write that lacks memory should wait: the data is within `maxmemory`, so buffers or fragmentation have
     /// caused the shortage, and it is likely to end.
     pub(crate) fn expects_memory(&self) -> bool {
-        self.settings.load().memory.data > 0
+        self.base.settings.load().memory.data > 0
             && !self.eviction.over.load(Acquire)
             && self.shortage_ms() < SHORTAGE_WAIT_MS
     }
 
     /// Whether writes are refused for lack of memory.
     pub fn is_out_of_memory(&self) -> bool {
-        let settings = self.settings.load();
+        let settings = self.base.settings.load();
         let cannot_evict = settings.config.maxmemory_policy == MaxmemoryPolicy::Noeviction
             || self.eviction.over.load(Acquire);
         self.free_memory() < 0 || (cannot_evict && self.excess(&settings) > 0)
@@ -232,14 +232,14 @@ impl Node {
         if excess > 0 && self.fit_backlog(settings) {
             excess = self.excess(settings);
         }
-        let begun = self.host.mono_us();
+        let begun = self.base.host.mono_us();
         let outcome = if excess == 0 {
             Outcome::Enough
         } else if config.maxmemory_policy == MaxmemoryPolicy::Noeviction
             || self.persistence.is_loading()
         {
             Outcome::Nothing
-        } else if self.paused(now, true) {
+        } else if self.ha.paused(now, true) {
             // Nobody may change data now; what is too much goes later.
             Outcome::Enough
         } else if self.scripts.is_busy() {
@@ -248,10 +248,10 @@ impl Node {
             self.evict(settings, now, excess)
         };
         self.eviction.over.store(outcome == Outcome::Nothing, Release);
-        self.eviction.note(outcome != Outcome::Enough, self.host.mono_us());
+        self.eviction.note(outcome != Outcome::Enough, self.base.host.mono_us());
         if excess > 0 && config.latency_monitor_threshold > 0 {
-            let took = self.host.mono_us().saturating_sub(begun);
-            self.note_latency(config.latency_monitor_threshold, "eviction-cycle", took, now);
+            let took = self.base.host.mono_us().saturating_sub(begun);
+            self.base.note_latency(config.latency_monitor_threshold, "eviction-cycle", took, now);
         }
         (outcome != Outcome::Nothing, outcome == Outcome::Running)
     }
@@ -259,7 +259,7 @@ impl Node {
     fn evict(&self, settings: &Settings, now: UnixMs, mut excess: u64) -> Outcome {
         let (config, mut pool) = (&settings.config, lock(&self.eviction.pool));
         let until = tenacity_us(config.maxmemory_eviction_tenacity)
-            .map(|budget| self.host.mono_us() + budget);
+            .map(|budget| self.base.host.mono_us() + budget);
         let (mut freed, mut count) = (0, 0u32);
         let outcome = loop {
             if self.must_not_evict(config, now) {
@@ -270,7 +270,7 @@ impl Node {
                 Err(_) if count > 0 && self.excess(settings) == 0 => break Outcome::Enough,
                 Err(outcome) => break outcome,
             };
-            freed += self.timed(&["eviction-del"], || self.evict_one(&victim, now));
+            freed += self.base.timed(&["eviction-del"], || self.evict_one(&victim, now));
             count += 1;
             if freed >= excess {
                 // With freeing elsewhere the allocator's word would come too early.
@@ -282,7 +282,7 @@ impl Node {
                     break Outcome::Enough;
                 }
             }
-            if count % 16 == 0 && until.is_some_and(|until| self.host.mono_us() >= until) {
+            if count % 16 == 0 && until.is_some_and(|until| self.base.host.mono_us() >= until) {
                 break Outcome::Running;
             }
         };
@@ -295,7 +295,7 @@ impl Node {
 
     /// A pause, or the role of replica, may begin while keys are evicted.
     fn must_not_evict(&self, config: &Config, now: UnixMs) -> bool {
-        self.paused(now, true) || (self.is_replica() && config.replica_ignore_maxmemory)
+        self.ha.paused(now, true) || (self.ha.is_replica() && config.replica_ignore_maxmemory)
     }
 
     /// Removes one key if it is still there; returns the bytes that this frees, about.
@@ -303,7 +303,7 @@ impl Node {
         let stripe = self.keyspace.stripe_of(&victim.key);
         let Ok(mut held) = self.keyspace.try_hold(StripeMask::of(stripe)) else { return 0 };
         // The latest ones: a database may have become protected since the key was drawn.
-        let settings = self.settings.load();
+        let settings = self.base.settings.load();
         let config = &settings.config;
         if self.must_not_evict(config, now) || self.is_in_transit(&victim.key) {
             // Since the look before; under the lock it stays so.

@@ -45,17 +45,17 @@ impl Node {
     /// The cron's part of a round that lasts so many microseconds. Call it without locks. `between` is called
     /// between two steps: there others may have the core. True if there was work.
     pub fn expire_due(&self, round_us: u64, between: &mut dyn FnMut()) -> bool {
-        let now = self.host.now();
+        let now = self.base.host.now();
         if !self.may_expire(now.unix()) {
             return false;
         }
         // A quarter, and 2% more for each step of `active-expire-effort`.
-        let effort = u64::from(self.settings.load().config.active_expire_effort);
+        let effort = u64::from(self.base.settings.load().config.active_expire_effort);
         let budget_us = round_us * (25 + 2 * effort.saturating_sub(1)) / 100;
-        self.timed(&["expire-cycle"], || {
+        self.base.timed(&["expire-cycle"], || {
             let found = self.expire_keys(By::Cron(between), budget_us);
-            let took_us = self.host.mono_us().saturating_sub(now.mono_us);
-            self.stats.note_expiry(found, took_us, self.expiry.keys.is_behind.load(Relaxed));
+            let took_us = self.base.host.mono_us().saturating_sub(now.mono_us);
+            self.base.stats.note_expiry(found, took_us, self.expiry.keys.is_behind.load(Relaxed));
             self.expire_fields(By::Cron(between), FIELDS_US);
             found.due > 0 || self.expiry.fields.is_behind.load(Relaxed)
         })
@@ -79,11 +79,11 @@ impl Node {
     /// A writable replica removes what its own clients have given a time. Call it from time to time, without locks, and
     /// once after a promotion.
     pub fn expire_own_times(&self) {
-        let now = self.host.now().unix();
+        let now = self.base.host.now().unix();
         let mut removed = Vec::new();
         for stripe in 0..self.keyspace.stripes() {
             let mut held = self.keyspace.hold(StripeMask::of(stripe));
-            if !self.is_replica() {
+            if !self.ha.is_replica() {
                 held.stripe(stripe).forget_own_times();
                 continue;
             }
@@ -104,7 +104,7 @@ impl Node {
         for (db, key) in keys {
             let stripe = self.keyspace.stripe_of(&key);
             // Under the lock the role and a pause stay as they are.
-            let may_remove = |_: &Held<'_>| !self.is_replica() && self.expires_while_paused();
+            let may_remove = |_: &Held<'_>| !self.ha.is_replica() && self.expires_while_paused();
             let Some(mut held) = self.hold_unless_busy(stripe).filter(may_remove) else { return };
             let Some(entry) = held.stripe(stripe).expire_key(db, &key, now.0) else { continue };
             let removed = [(db, entry)];
@@ -116,12 +116,12 @@ impl Node {
     }
 
     fn may_expire(&self, now: UnixMs) -> bool {
-        self.debug.active_expire.load(Relaxed)
-            && !self.is_cron_paused()
-            && !self.is_replica()
-            && !self.in_sync().is_waking()
+        self.base.debug.active_expire.load(Relaxed)
+            && !self.base.is_cron_paused()
+            && !self.ha.is_replica()
+            && !self.ha.in_sync().is_waking()
             && !self.persistence.is_loading()
-            && !self.paused(now, true)
+            && !self.ha.paused(now, true)
     }
 
     /// Returns what the stripes had when it came to them.
@@ -171,7 +171,7 @@ impl Node {
         budget_us: u64,
         mut step: impl FnMut(Held<'_>, usize, UnixMs) -> bool,
     ) {
-        let (now, stripes) = (self.host.now(), self.keyspace.stripes());
+        let (now, stripes) = (self.base.host.now(), self.keyspace.stripes());
         let mut hold = |stripe| match &mut by {
             By::Cron(between) => {
                 between();
@@ -187,7 +187,7 @@ impl Node {
                 // Under the lock the role and a pause stay as they are.
                 let held = hold(stripe).filter(|_| self.may_expire(now.unix()));
                 more = held.is_some_and(|held| step(held, stripe, now.unix()));
-                if self.host.mono_us() > now.mono_us + budget_us {
+                if self.base.host.mono_us() > now.mono_us + budget_us {
                     return sweep.is_behind.store(true, Relaxed);
                 }
             }

@@ -40,7 +40,7 @@ impl ImportApplier {
 
     /// Takes bytes and runs every whole command among them.
     pub fn feed(&mut self, node: &Node, worker: &mut Worker, bytes: &[u8]) -> Result<(), String> {
-        worker.now = node.host.now();
+        worker.now = node.base.host.now();
         node.look_for_room(worker);
         if !worker.has_room {
             return Err("this node has reached maxmemory".into());

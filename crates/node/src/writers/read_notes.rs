@@ -27,13 +27,13 @@ pub struct ReadNotes {
 impl ReadNotes {
     /// Sends the notes since the last call. Call it twice a second, without stripes.
     pub fn send(&mut self, node: &Node) {
-        let settings = node.settings.load_full();
+        let settings = node.base.settings.load_full();
         let policy = settings.config.maxmemory_policy;
         let guides_eviction = settings.memory.data > 0
             && matches!(policy, AllkeysLru | VolatileLru | AllkeysLfu | VolatileLfu);
         let is_wanted = (guides_eviction || node.shares_idle_times())
-            && !node.is_replica()
-            && node.repl().streaming() != 0;
+            && !node.ha.is_replica()
+            && node.ha.repl().streaming() != 0;
         let budget = is_wanted.then(|| {
             // The faster keys are written, the sooner they are evicted, and the fresher the notes have to be.
             let log = node.log.stats();
@@ -45,10 +45,10 @@ impl ReadNotes {
         });
         let saved_max = if is_wanted && !guides_eviction { SAVED_BYTES_MAX } else { 0 };
         let notes = node.keyspace.take_read_notes(budget.unwrap_or(0) as usize, saved_max);
-        if is_wanted && !notes.is_empty() && !node.paused(node.now().unix(), true) {
+        if is_wanted && !notes.is_empty() && !node.ha.paused(node.base.now().unix(), true) {
             let mut ping = Vec::new();
             resp::encode_command(&mut ping, &[b"PING", &[PREFIX, &notes].concat()[..]]);
-            node.repl().master().append_message(&ping);
+            node.ha.repl().master().append_message(&ping);
             node.wake_streams(usize::MAX);
         }
         self.offset = node.log.offset();
@@ -59,7 +59,7 @@ impl Node {
     /// Whether a successor is to know when keys and stream consumers were last used.
     #[inline]
     pub(crate) fn shares_idle_times(&self) -> bool {
-        self.in_sync().is_on() || self.access.is_machine()
+        self.ha.in_sync().is_on() || self.access.is_machine()
     }
 
     /// Applies the notes in a command of the master's stream, if it has any. No stripe may be held.
@@ -69,7 +69,11 @@ impl Node {
             && let Some(notes) = args.at(1).strip_prefix(PREFIX)
             && args.is(0, "ping")
         {
-            self.keyspace.apply_read_notes(notes, self.settings.load().policy, self.now().unix());
+            self.keyspace.apply_read_notes(
+                notes,
+                self.base.settings.load().policy,
+                self.base.now().unix(),
+            );
         }
     }
 }

@@ -52,7 +52,7 @@ fn act(shared: &Arc<Shared>, output: Output) {
         }
         Output::Lead => {
             // The old master may be cut off from the bus only, and still serve its clients.
-            while !node.in_sync().is_on() && !node.ha().stop_master() {
+            while !node.ha.in_sync().is_on() && !node.ha().stop_master() {
                 os::thread::sleep(Duration::from_millis(1));
             }
             node.lead_in_cluster();
@@ -71,7 +71,7 @@ fn act(shared: &Arc<Shared>, output: Output) {
         // Behind what is still to be deleted of these slots.
         Output::Import { id, slots, from, ip, port } => {
             let target = node.call_cluster(|machine, _| machine.myid());
-            let now = node.now().unix();
+            let now = node.base.now().unix();
             // Unless the order came from here, which has told of it already.
             node.moves().add(SlotMove::new(id, slots.clone(), (from, target), true, now));
             import::spawn(shared, Wanted { id, slots, from, ip, port });
@@ -92,5 +92,5 @@ fn empty(node: &Node) {
     node.free(Vec::new(), tables);
     node.end_all_waits();
     node.lead_in_cluster();
-    node.forget_history();
+    node.base.forget_history();
 }

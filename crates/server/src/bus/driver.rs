@@ -150,13 +150,16 @@ impl Driver {
                 let error = result.err().map(|error| error.to_string());
                 node.cluster_saved(token, error.as_deref());
             }
-            for conn in
-                self.logins.as_mut().map(|it| it.expired(node.now().mono())).unwrap_or_default()
+            for conn in self
+                .logins
+                .as_mut()
+                .map(|it| it.expired(node.base.now().mono()))
+                .unwrap_or_default()
             {
                 self.turn_away(&node, conn);
             }
             self.let_time_pass(&node);
-            node.tend_exports(node.now().mono());
+            node.tend_exports(node.base.now().mono());
         }
     }
 
@@ -174,9 +177,9 @@ impl Driver {
     fn check_login<'a>(&mut self, node: &Node, input: Input<'a>) -> Option<Input<'a>> {
         let Some(logins) = &mut self.logins else { return Some(input) };
         match input {
-            Input::Accepted { conn, .. } => logins.opened(node.now().mono(), conn.0),
+            Input::Accepted { conn, .. } => logins.opened(node.base.now().mono(), conn.0),
             Input::Connected { conn } => {
-                logins.opened(node.now().mono(), conn.0);
+                logins.opened(node.base.now().mono(), conn.0);
                 self.links.send(conn.0, &logins.opening(conn.0));
             }
             Input::Closed { conn } | Input::ConnectFailed { conn, .. } => logins.closed(conn.0),
@@ -249,11 +252,11 @@ impl Driver {
     }
 
     fn take_settings(&mut self, node: &Node) {
-        let version = node.settings_version();
+        let version = node.base.settings_version();
         if self.settings_version != version {
             self.settings_version = version;
             node.cluster_settings_changed();
-            let encrypted = node.settings().config.tls_cluster;
+            let encrypted = node.base.settings().config.tls_cluster;
             self.links.encrypt(encrypted.then(|| Arc::clone(&self.shared.tls)));
         }
     }
@@ -362,7 +365,7 @@ impl Driver {
             Output::SettingsNotice => node.group_settings().shards().wake(),
             Output::MoveDeclined { id, why } => {
                 let node = self.node();
-                node.moves().decline(&id, node.now().unix(), &why);
+                node.moves().decline(&id, node.base.now().unix(), &why);
             }
             Output::Follow { .. }
             | Output::Lead
@@ -386,7 +389,7 @@ impl Driver {
         let held = self.logins.as_ref().map_or(0, |logins| logins.held_bytes(conn));
         let waiting = self.links.waiting_on(conn) + held;
         let allowed = node.allowance(node::Buffer::Replica, waiting as u64);
-        let limit = match node.settings().config.cluster_link_sendbuf_limit {
+        let limit = match node.base.settings().config.cluster_link_sendbuf_limit {
             0 => allowed,
             configured => configured.min(allowed),
         };

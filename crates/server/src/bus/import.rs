@@ -65,7 +65,7 @@ pub fn spawn(shared: &Arc<Shared>, wanted: Wanted) {
         end(&shared.node, &wanted, result);
     });
     if let Err(error) = spawned {
-        node.moves().end(&id, node.now().unix(), Err(&error.to_string()));
+        node.moves().end(&id, node.base.now().unix(), Err(&error.to_string()));
         node.call_cluster(|machine, now| machine.end_import(now, &id));
     }
 }
@@ -96,7 +96,7 @@ fn end(node: &Node, wanted: &Wanted, result: Result<(), String>) {
         Ok(()) => Ok(()),
         Err(why) => Err(why.as_str()),
     };
-    node.moves().end(id, node.now().unix(), result);
+    node.moves().end(id, node.base.now().unix(), result);
 }
 
 /// Deletes a copy that nobody goes on with.
@@ -148,7 +148,7 @@ impl<'a> Link<'a> {
 
     /// As a replica would.
     fn log_in(&mut self) -> Result<(), String> {
-        let config = &self.shared.node.shared_settings().config;
+        let config = &self.shared.node.base.shared_settings().config;
         let Some(words) = config.login() else { return Ok(()) };
         let reply = crate::io::peers::offer_login(self.node(), &mut self.connection, &words);
         match reply.map_err(link_failure)? {
@@ -208,7 +208,7 @@ impl<'a> Link<'a> {
 
     /// Refuses slots that would not fit, before anything is evicted for them.
     fn check_memory(&mut self) -> Result<(), String> {
-        if !self.node().shared_settings().memory.is_limited() {
+        if !self.node().base.shared_settings().memory.is_limited() {
             return Ok(());
         }
         let mut needed = 0u64;
@@ -276,8 +276,8 @@ impl<'a> Import<'a> {
     fn new(link: Link<'a>) -> Import<'a> {
         let node = link.node();
         // The counters of the link's worker are borrowed: a master has no link.
-        let mut worker = Worker::new(node, node.workers(), node.host().mono_us());
-        worker.now = node.now();
+        let mut worker = Worker::new(node, node.base.workers(), node.base.host.mono_us());
+        worker.now = node.base.now();
         let applier = ImportApplier::new(node, &worker, &link.wanted.slots);
         Import { link, worker, applier, breaks: Breaks::new() }
     }
@@ -304,7 +304,7 @@ impl<'a> Import<'a> {
         if let Some(routers) = self.link.ask_shard("ROUTERS")? {
             self.link.node().expect_routers(Some(&routers));
         }
-        if self.link.node().in_sync().is_on() {
+        if self.link.node().ha.in_sync().is_on() {
             self.hand_over_by_record()?
         } else {
             self.claim()?
@@ -319,7 +319,7 @@ impl<'a> Import<'a> {
     fn agree_on_mode(&mut self) -> Result<(), String> {
         let (node, begun) = (self.link.node(), Instant::now());
         let is_sync = |answer: Result<Value, String>| answer.is_ok_and(|it| it.as_i64() == Some(1));
-        if node.settings().config.replication_mode == config::ReplicationMode::Sync
+        if node.base.settings().config.replication_mode == config::ReplicationMode::Sync
             || (node.ha().has_sync_record() && self.link.ask("MODE", &[])?.as_i64() == Some(1))
         {
             return Ok(());
@@ -337,14 +337,14 @@ impl<'a> Import<'a> {
     fn let_replicas_catch_up(&mut self) -> Result<(), String> {
         let (node, mut last_lag) = (self.link.node(), Duration::MAX);
         loop {
-            let (offset, begun) = (node.log().offset(), Instant::now());
+            let (offset, begun) = (node.log.offset(), Instant::now());
             let missing = || {
                 let silent_ms = NO_PROGRESS.as_millis() as u64;
-                node.commit().replicas().bytes_missing(offset, node.now().mono(), silent_ms)
+                node.ha.commit().replicas().bytes_missing(offset, node.base.now().mono(), silent_ms)
             };
             let (mut left, mut progress_at) = (missing(), begun);
             if left > 0 {
-                node.log().append_getack();
+                node.log.append_getack();
                 node.wake_streams(usize::MAX);
             }
             while left > 0 {
@@ -400,11 +400,11 @@ impl<'a> Import<'a> {
     fn hand_over_by_record(&mut self) -> Result<(), String> {
         let (node, id, begun) = (self.link.node(), self.link.wanted.id, Instant::now());
         let mut needs = Dependency {
-            write: node.log().file_position(),
-            copies: node.in_sync().for_push(),
+            write: node.log.file_position(),
+            copies: node.ha.in_sync().for_push(),
             ..Dependency::default()
         };
-        while !node.may_send(&mut needs) {
+        while !node.ha().may_send(&mut needs) {
             if begun.elapsed() > REPLICAS {
                 return Err("the replicas or the disk of this node are too slow".into());
             }
@@ -468,7 +468,7 @@ impl<'a> Import<'a> {
     fn copy_snapshot(&mut self) -> Result<(), String> {
         let Import { link, worker, applier, breaks } = self;
         let (node, id) = (link.node(), link.wanted.id);
-        let limits = node.settings().env.limits;
+        let limits = node.base.settings().env.limits;
         let options = ReadOptions { decode: DecodeOptions { limits }, checksum: true };
         let mut reader = RdbReader::new(Snapshot { link, piece: Vec::new(), at: 0 }, options);
         let (mut commands, mut keys) = (Vec::new(), 0);
@@ -481,7 +481,7 @@ impl<'a> Import<'a> {
                     encode_record(
                         &mut commands,
                         record,
-                        node.settings().config.proto_max_bulk_len,
+                        node.base.settings().config.proto_max_bulk_len,
                     )?;
                     keys += 1;
                     (None, false)
@@ -534,7 +534,7 @@ impl<'a> Import<'a> {
     fn check_file(&self) -> Result<(), String> {
         let node = self.link.node();
         let is_in_order = node.aof().state() == AofState::On && node.aof().error().is_none();
-        match is_in_order || !node.settings().config.appendonly {
+        match is_in_order || !node.base.settings().config.appendonly {
             true => Ok(()),
             false => {
                 Err("the append-only file of this node can't be written, or has no base yet".into())
@@ -545,16 +545,16 @@ impl<'a> Import<'a> {
     /// The replicas have what this node has, and the append-only file as far as a reply would need that.
     fn wait_for_replicas(&mut self) -> Result<(), String> {
         let node = self.link.node();
-        let (offset, file) = (node.log().offset(), node.log().file_position());
-        node.log().append_getack();
+        let (offset, file) = (node.log.offset(), node.log.file_position());
+        node.log.append_getack();
         node.wake_streams(usize::MAX);
         let synced = || {
             node.data_host().write_file();
-            self.check_file().is_ok() && node.commit().committed() >= file
+            self.check_file().is_ok() && node.ha.commit().committed() >= file
         };
         let begun = Instant::now();
         loop {
-            let [online, have] = [0, offset].map(|at| node.commit().replicas().count_acked(at));
+            let [online, have] = [0, offset].map(|at| node.ha.commit().replicas().count_acked(at));
             if have >= online && synced() {
                 return Ok(());
             }

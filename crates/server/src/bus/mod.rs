@@ -75,7 +75,7 @@ impl Bus {
             (options.myid, options.shard) = (managed.id, managed.shard);
             node.shard_group().start(managed.spread.clone(), managed.spread_text.clone());
         }
-        let now = node.now();
+        let now = node.base.now();
         let now = Now { mono: now.mono(), unix: now.unix() };
         let mut machine = Cluster::new(now, conf.as_ref(), options);
         if managed.is_some() {

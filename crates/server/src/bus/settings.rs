@@ -65,9 +65,9 @@ impl Fetcher {
     fn step(&mut self) {
         let node = &*Arc::clone(&self.shared.node);
         let (state, layout) = (node.group_settings().shards(), shards::layout(node));
-        state.observe(&layout, node.now().mono());
+        state.observe(&layout, node.base.now().mono());
         // The role is read first: a replica that was ready is not yet a master that serves.
-        let is_master = !node.is_replica();
+        let is_master = !node.ha.is_replica();
         let is_ready = !node.persistence().is_loading() && node.has_shard_settings();
         let own = if is_ready && is_master {
             self.commit(node, &layout)
@@ -76,7 +76,7 @@ impl Fetcher {
             node.group_settings().image().filter(|_| is_ready && !state.is_settled())
         };
         let Some(own) = own else { return };
-        let (now, is_behind) = (node.now().mono(), state.take_is_behind());
+        let (now, is_behind) = (node.base.now().mono(), state.take_is_behind());
         if now >= self.next_round || is_behind || own.root.is_none() || !state.is_current(now) {
             self.next_round = now + POLL_MS;
             let logged = std::mem::take(&mut self.problems);
@@ -89,17 +89,19 @@ impl Fetcher {
 
     /// This master's image, once its shard has committed it.
     fn commit(&mut self, node: &Node, layout: &Layout) -> Option<Arc<Image>> {
-        let (state, gate) = (node.group_settings().shards(), node.in_sync());
+        let (state, gate) = (node.group_settings().shards(), node.ha.in_sync());
         let version = node.group_settings().image()?.version();
         if state.committed().is_none_or(|image| image.version() != version) {
             let mut needs = Dependency::default();
             if gate.is_on() {
-                gate.add_write(&mut needs.copies, node.log(), node.now().mono().0);
+                gate.add_write(&mut needs.copies, &node.log, node.base.now().mono().0);
             }
             let image = shards::logged_image(node);
             // `may_send` itself discards `needs` if the gate is closed.
-            let is_lost = |needs: &Dependency| node.is_replica() || gate.discards(needs.copies);
-            if !wait(COMMIT, |_| is_lost(&needs) || node.may_send(&mut needs)) || is_lost(&needs) {
+            let is_lost = |needs: &Dependency| node.ha.is_replica() || gate.discards(needs.copies);
+            if !wait(COMMIT, |_| is_lost(&needs) || node.ha().may_send(&mut needs))
+                || is_lost(&needs)
+            {
                 return None;
             }
             state.set_committed(Some(Arc::clone(&image)));
@@ -118,7 +120,7 @@ impl Fetcher {
         own: &Arc<Image>,
         is_behind: bool,
     ) -> Result<(), String> {
-        let (state, asked) = (node.group_settings().shards(), node.now().mono());
+        let (state, asked) = (node.group_settings().shards(), node.base.now().mono());
         let mut links = std::mem::take(&mut self.links);
         let round = layout.round(own, is_behind || !state.is_settled(), |master| {
             self.ask(links.remove(&master.address), master, own).unwrap_or_else(|why| {
@@ -128,7 +130,7 @@ impl Fetcher {
                 Answer::Failed
             })
         });
-        if node.is_replica() {
+        if node.ha.is_replica() {
             self.links.retain(|_, _| !layout.has_slots());
             // Its master logs the image.
             let has = |newer: &Image| {
@@ -161,7 +163,7 @@ impl Fetcher {
         let node = &self.shared.node;
         let is_new = link.is_none();
         let mut link = link.map_or_else(|| dial(&self.shared, &master.address, ANSWER), Ok)?;
-        if let Some(words) = node.shared_settings().config.login().filter(|_| is_new) {
+        if let Some(words) = node.base.shared_settings().config.login().filter(|_| is_new) {
             crate::io::peers::log_in(node, &mut link, &words)?;
         }
         let answer = match link.call(&shards::request(node, master.shard, own.version()))? {
@@ -188,7 +190,7 @@ pub fn await_shards(node: &Node, version: Version, reply: Vec<u8>) -> Option<Vec
         image.version().covers(version) && image.stamp[..2] == version.stamp[..2]
     };
     let is_committed = || state.committed().is_some_and(includes);
-    wait(COMMIT, |_| is_committed() || node.is_replica());
+    wait(COMMIT, |_| is_committed() || node.ha.is_replica());
     if !is_committed() {
         return None;
     }

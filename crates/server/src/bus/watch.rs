@@ -38,14 +38,16 @@ impl Watch {
     /// chose them, and a failover would not help.
     pub fn trouble(&mut self, shared: &Shared) -> Option<&'static str> {
         let node = &*shared.node;
-        let config = &node.settings().config;
+        let config = &node.base.settings().config;
         let steps = self.steps.load(Relaxed);
         let is_stuck = std::mem::replace(&mut self.seen, steps) == steps && steps % 2 == 1;
         let is_busy = is_stuck
             || node.scripts().is_busy()
-            || shared.sleep_until_us.load(Relaxed) > node.host().mono_us();
-        let (now, grace_ms) =
-            (node.now().mono(), self.error_grace_ms.saturating_sub(config.cluster_node_timeout));
+            || shared.sleep_until_us.load(Relaxed) > node.base.host.mono_us();
+        let (now, grace_ms) = (
+            node.base.now().mono(),
+            self.error_grace_ms.saturating_sub(config.cluster_node_timeout),
+        );
         self.busy_since = self.busy_since.or(Some(now)).filter(|_| is_busy);
         let needs_rdb = config.stop_writes_on_bgsave_error && !config.save.is_empty();
         if node.persistence().is_loading() {
@@ -54,7 +56,7 @@ impl Watch {
             Some("the AOF cannot be written")
         } else if needs_rdb && node.persistence().bgsave_failed() {
             Some("the RDB cannot be written")
-        } else if node.in_sync().is_on() && node.drive_cluster(|it, _| it.has_unsaved_slots()) {
+        } else if node.ha.in_sync().is_on() && node.drive_cluster(|it, _| it.has_unsaved_slots()) {
             Some("nodes.conf cannot be written")
         } else if self.busy_since.is_some_and(|since| now.since(since) >= grace_ms) {
             Some("a script or command does not end")
@@ -67,9 +69,9 @@ impl Watch {
 fn probe_stripes(node: &Node, steps: &AtomicU64) {
     while !runtime::has_ended() {
         os::thread::sleep(PROBE_PERIOD);
-        for stripe in 0..node.keyspace().stripes() {
+        for stripe in 0..node.keyspace.stripes() {
             steps.fetch_add(1, Relaxed);
-            drop(node.keyspace().hold(StripeMask::of(stripe)));
+            drop(node.keyspace.hold(StripeMask::of(stripe)));
             steps.fetch_add(1, Relaxed);
         }
     }

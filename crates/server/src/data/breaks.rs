@@ -18,7 +18,7 @@ const DELAY_SLICE: Duration = Duration::from_millis(10);
 /// is negative, one microsecond behind one of so many. A change of the directive ends the wait. True if it is set.
 /// Source: redis 7.0 `debug.c:debugDelay`.
 pub fn delay_load(node: &Node, count: u64) -> bool {
-    let delay = node.settings().config.key_load_delay;
+    let delay = node.base.settings().config.key_load_delay;
     if delay == 0 {
         return false;
     }
@@ -26,7 +26,7 @@ pub fn delay_load(node: &Node, count: u64) -> bool {
     let usec = if delay > 0 { size } else { u64::from(count.is_multiple_of(size)) };
     let (begun, whole) = (Instant::now(), Duration::from_micros(usec));
     while let Some(left) = whole.checked_sub(begun.elapsed())
-        && node.settings().config.key_load_delay == delay
+        && node.base.settings().config.key_load_delay == delay
     {
         sleep(left.min(DELAY_SLICE));
     }
@@ -57,7 +57,7 @@ impl Breaks {
         if self.fresh.elapsed() <= SLICE {
             return;
         }
-        let served = node.stats().total_commands();
+        let served = node.base.stats.total_commands();
         if served == self.last_served {
             yield_now();
         } else {

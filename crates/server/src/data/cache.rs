@@ -35,7 +35,7 @@ pub enum Wanted {
 
 /// What a file holds that has part of this node's replication stream.
 pub fn stream_of(node: &Node) -> Holds {
-    let has_replies = node.in_sync().is_on() || node.replay().is_in_use();
+    let has_replies = node.ha.in_sync().is_on() || node.replay().is_in_use();
     Holds::Stream { has_users: node.group_settings().is_on(), has_replies }
 }
 
@@ -72,7 +72,7 @@ impl SyncedFile {
     }
 
     fn new(node: &Node, file: File, in_steps: bool, wanted: Wanted) -> Self {
-        let config = &node.settings().config;
+        let config = &node.base.settings().config;
         let step = match config.appendfsync {
             _ if !in_steps => u64::MAX,
             AppendFsync::Always if config.appendonly => SYNC_BYTES_BESIDE_CLIENTS,

@@ -28,7 +28,7 @@ pub fn free(node: &Node, queue: &Receiver<Trash>) {
             Ok(trash) => trash,
             Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {
-                if node.settings().config.jemalloc_bg_thread {
+                if node.base.settings().config.jemalloc_bg_thread {
                     memory::decay();
                 }
                 continue;
@@ -38,7 +38,7 @@ pub fn free(node: &Node, queue: &Receiver<Trash>) {
             entries.len() as i64 + tables.iter().map(|table| table.len() as i64).sum::<i64>();
         drop(entries);
         free_tables(tables);
-        node.stats().count_freed(count);
+        node.base.stats.count_freed(count);
     }
 }
 
@@ -82,13 +82,14 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         }
         round += rounds;
         // Loading and eviction show only in the memory in use.
-        let (state, allocated) = ((node.dirty(), node.settings_version()), memory::allocated());
+        let (state, allocated) =
+            ((node.base.dirty(), node.base.settings_version()), memory::allocated());
         if state != seen.0 || allocated.abs_diff(seen.1) >= CHANGE_BYTES {
             (seen, active_in) = ((state, allocated), round);
         }
         let is_active = round <= active_in + QUIET_AFTER;
-        node.note_awake(node.now());
-        if node.is_cron_paused() {
+        node.note_awake(node.base.now());
+        if node.base.is_cron_paused() {
             continue;
         }
         let mut breaks = Breaks::new();
@@ -97,9 +98,9 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         {
             active_in = round;
         }
-        let has_new_role = std::mem::replace(&mut was_replica, node.is_replica()) != was_replica;
+        let has_new_role = std::mem::replace(&mut was_replica, node.ha.is_replica()) != was_replica;
         // This locks every stripe, and a read-only replica has such TTLs only from before it became one.
-        let is_due = round.is_multiple_of(40) || !node.settings().config.replica_read_only;
+        let is_due = round.is_multiple_of(40) || !node.base.settings().config.replica_read_only;
         if has_new_role || (was_replica && is_due) {
             node.expire_own_times();
         }
@@ -122,10 +123,10 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         if round.is_multiple_of(4) {
             node.sample_rates();
             node.limit_pushes();
-            node.check_hot_keys();
+            node.base.check_hot_keys();
             node.tend_type_gate();
             node.search_queues();
-            if is_active || round.is_multiple_of(40) || node.keyspace().taken().next().is_some() {
+            if is_active || round.is_multiple_of(40) || node.keyspace.taken().next().is_some() {
                 rehash(node, round as usize / 4);
                 has_ttls = node.had_ttls();
             }
@@ -138,7 +139,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
             if schedule.rewrite_is_due(node) {
                 tools.start_rewrite();
             }
-            node.log().trim();
+            node.log.trim();
             tools.role_file().refresh(node);
             tools.system.note_peak();
         }
@@ -147,11 +148,11 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
 
 /// The kernel's score of this process follows its role.
 fn rate(node: &Node, tools: &Tools, rated_as_replica: &mut Option<bool>) {
-    let is_replica = node.is_replica();
+    let is_replica = node.ha.is_replica();
     if rated_as_replica.replace(is_replica) == Some(is_replica) {
         return;
     }
-    if let Err(error) = tools.oom_score.follow(&node.settings().config, is_replica) {
+    if let Err(error) = tools.oom_score.follow(&node.base.settings().config, is_replica) {
         let why = os::sys::reason(&error);
         crate::log::write(WARNING, &format!("Unable to write oom_score_adj: {why}"));
     }
@@ -160,11 +161,11 @@ fn rate(node: &Node, tools: &Tools, rated_as_replica: &mut Option<bool>) {
 /// Begins with another stripe each time: the indexes of all of them become stale together.
 /// It waits for each stripe, which is how `Keyspace::is_stalled` notices one that no client asks for.
 fn rehash(node: &Node, round: usize) {
-    let (begun, stripes) = (Instant::now(), node.keyspace().stripes());
-    let (now, mut rng) = (node.now(), stdx::Prng::new(round as u64));
+    let (begun, stripes) = (Instant::now(), node.keyspace.stripes());
+    let (now, mut rng) = (node.base.now(), stdx::Prng::new(round as u64));
     let in_turn = (0..stripes).map(|offset| (round + offset) % stripes);
     for stripe in in_turn.take_while(|_| begun.elapsed() < ROUND) {
-        let mut held = node.keyspace().hold(StripeMask::of(stripe));
+        let mut held = node.keyspace.hold(StripeMask::of(stripe));
         held.stripe(stripe).rehash_step(32);
         node.record_stripe(stripe, held.stripe(stripe), now, &mut rng);
     }

@@ -120,7 +120,7 @@ pub(crate) fn dial(
     let source = crate::io::migrate::source_address(shared)?;
     let mut stream =
         Stream::connect_from(source, os::net::resolve(host, *port)?, CONNECT.min(timeout))?;
-    if shared.node.shared_settings().config.tls_replication {
+    if shared.node.base.shared_settings().config.tls_replication {
         stream.start_tls(shared.tls.connect(host)?)?;
     }
     stream.set_timeout(timeout);

@@ -43,17 +43,17 @@ pub fn run(shared: &Arc<Shared>, number: u64, until: MonoMs) -> bool {
                     node,
                     false,
                     &channel,
-                    node.run_id().as_bytes(),
+                    node.base.run_id.as_bytes(),
                     0,
                     &mut Vec::new(),
                 );
             },
         );
     }
-    let has_successor = node.role().ask(RoleMachine::has_successor);
+    let has_successor = node.ha.role().ask(RoleMachine::has_successor);
     // A router that has not heard of the successor may be sending a write, whose outcome an exit would leave unknown.
-    let until = until.min(node.now().mono() + ROUTERS_MS);
-    while has_successor && node.has_routers() && node.now().mono() < until {
+    let until = until.min(node.base.now().mono() + ROUTERS_MS);
+    while has_successor && node.has_routers() && node.base.now().mono() < until {
         os::thread::sleep(LOOK);
     }
     has_successor
@@ -96,17 +96,17 @@ fn drive<C: Clone + PartialEq>(
     ask: impl Fn(C),
 ) {
     loop {
-        let has_replica = node.repl().master().replica_count() > 0;
-        let has_online_replica = !node.repl().master().online_replicas().is_empty();
-        let is_aborted = !node.shutdown().is_wanted(number);
+        let has_replica = node.ha.repl().master().replica_count() > 0;
+        let has_online_replica = !node.ha.repl().master().online_replicas().is_empty();
+        let is_aborted = !node.base.shutdown.is_wanted(number);
         let facts = HandoverFacts {
             candidates: &candidates(),
             is_aborted,
             has_replica,
             has_online_replica,
         };
-        let now = node.now().mono();
-        match node.role().ask(|role| handover.step(now, role, &facts)) {
+        let now = node.base.now().mono();
+        match node.ha.role().ask(|role| handover.step(now, role, &facts)) {
             HandoverStep::Ask(candidate) => ask(candidate),
             HandoverStep::Wait => os::thread::sleep(LOOK),
             HandoverStep::Abandon(why) => return node.ha().abandon_failover(why),
@@ -117,7 +117,7 @@ fn drive<C: Clone + PartialEq>(
 
 /// Whom to ask in a cluster, in this order.
 fn candidates(node: &Node) -> Vec<(String, u16)> {
-    let online = node.repl().master().online_replicas();
+    let online = node.ha.repl().master().online_replicas();
     // Without a majority nobody can be elected. A redis-server that awaits its first sync would take over with nothing.
     let may_ask =
         |machine: &Cluster| machine.is_ok() && !machine.is_replica() && !online.is_empty();
@@ -130,7 +130,7 @@ fn candidates(node: &Node) -> Vec<(String, u16)> {
 
 /// Sends a replica CLUSTER FAILOVER, with this node's login for replication. True if the replica agrees.
 fn ask_to_take_over(shared: &Shared, host: &str, port: u16) -> bool {
-    let settings = shared.node.shared_settings();
+    let settings = shared.node.base.shared_settings();
     migrate::connect(shared, host, port, Duration::from_millis(ANSWER_MS)).is_ok_and(
         |mut client| {
             let login = settings.config.login();

@@ -165,7 +165,7 @@ impl Tools {
         let (answer, done) = channel();
         {
             let shared = self.shared();
-            let Some(_no_abort) = shared.node.shutdown().unless_aborted(shutdown) else {
+            let Some(_no_abort) = shared.node.base.shutdown.unless_aborted(shutdown) else {
                 return Some(Ok(()));
             };
             let snapshots = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
@@ -186,7 +186,7 @@ impl Tools {
     /// Begins a background save, also for who has scheduled one. False if one runs.
     pub fn start_bgsave(&self) -> bool {
         let node = &self.shared().node;
-        if !node.persistence().begin_bgsave(node.now().unix()) {
+        if !node.persistence().begin_bgsave(node.base.now().unix()) {
             return false;
         }
         self.snapshot(Job::Background);
@@ -212,7 +212,7 @@ impl ControlHost for ProcessHost {
         }
         match name {
             "oom-score-adj" | "oom-score-adj-values" => {
-                self.0.oom_score.follow(new, shared.node.is_replica()).map_err(|error| {
+                self.0.oom_score.follow(new, shared.node.ha.is_replica()).map_err(|error| {
                     format!("Failed to set current oom_score_adj: {}", sys::reason(&error))
                 })?;
             }
@@ -284,7 +284,7 @@ impl StorageHost for ProcessHost {
 
     fn free(&self, mut entries: Vec<Entry>, tables: Vec<DbStripe>) {
         let node = &self.0.shared().node;
-        if node.stats().pending_frees() >= FREE_WAITING_MAX
+        if node.base.stats.pending_frees() >= FREE_WAITING_MAX
             && entries.iter().map(keyspace::effort_to_free).sum::<usize>() <= FREE_HERE_MAX
         {
             entries.clear();
@@ -294,7 +294,7 @@ impl StorageHost for ProcessHost {
         }
         let count =
             entries.len() as i64 + tables.iter().map(|table| table.len() as i64).sum::<i64>();
-        node.stats().count_queued_frees(count);
+        node.base.stats.count_queued_frees(count);
         // The thread lives as long as the process; without it the values are freed here.
         let _ = self.0.trash.lock().unwrap_or_else(PoisonError::into_inner).send((entries, tables));
     }
@@ -312,7 +312,7 @@ impl StateHost for ProcessHost {
 
     fn write_config_file(&self, text: &[u8]) -> Result<(), String> {
         let path = self.0.file.path.as_ref().ok_or(config::NO_CONFIG_FILE)?;
-        let config = &self.0.shared().node.settings().config;
+        let config = &self.0.shared().node.base.settings().config;
         let has_password = |line: &str| line.starts_with("user ") && line.contains(" #");
         let secret = !config.requirepass.as_bytes().is_empty()
             || !config.masterauth.as_bytes().is_empty()
@@ -346,7 +346,7 @@ impl PeerHost for ProcessHost {
         let shared = &self.0.shared();
         let node = Arc::clone(&shared.node);
         let back = move |delivery| {
-            node.tell_worker(worker, Message::KeysSent { ticket, delivery });
+            node.base.tell_worker(worker, Message::KeysSent { ticket, delivery });
         };
         MigrateClients::send(shared, parcel, Box::new(back));
     }
@@ -377,7 +377,7 @@ impl DebugHost for ProcessHost {
     fn reload(&self, save: bool, flush: bool) -> Result<(), String> {
         let node = &self.0.shared().node;
         // Not the name that CONFIG SET gives while it saves.
-        let path = node.settings().config.dbfilename.as_path().to_owned();
+        let path = node.base.settings().config.dbfilename.as_path().to_owned();
         if save {
             self.save()?;
         }
@@ -424,9 +424,9 @@ impl DebugHost for ProcessHost {
         node.begin_loading();
         load::flush_all(node);
         // The counters of the link's worker are borrowed; it has nothing to do while this runs.
-        let mut worker = Worker::new(node, node.workers(), node.host().mono_us());
-        worker.now = node.now();
-        let files = aof::Files::new(&node.settings().config);
+        let mut worker = Worker::new(node, node.base.workers(), node.base.host.mono_us());
+        worker.now = node.base.now();
+        let files = aof::Files::new(&node.base.settings().config);
         let result = files
             .read_manifest()
             .and_then(|manifest| aof::load::load(node, &mut worker, &files, &manifest));

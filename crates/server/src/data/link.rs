@@ -182,9 +182,9 @@ impl LinkDriver {
         let node = self.node();
         let mut events = Events::with_capacity(16);
         while !self.shared.instance.has_ended() {
-            self.worker.now = node.now();
+            self.worker.now = node.base.now();
             let now = self.worker.now.mono();
-            if node.in_sync().is_on() {
+            if node.ha.in_sync().is_on() {
                 // A master's timers add to the log.
                 node.note_awake(self.worker.now);
             }
@@ -192,10 +192,10 @@ impl LinkDriver {
             let next_master = node.ha().master_timeout(now);
             node.open_gate();
             let next_role = node.ha().role_timeout(now);
-            node.repl().link().handle_timeout(now);
+            node.ha.repl().link().handle_timeout(now);
             self.drain(&node);
             self.publish_state(&node);
-            let next_link = node.repl().link().poll_timeout();
+            let next_link = node.ha.repl().link().poll_timeout();
             let next = [next_master, next_link, next_role].into_iter().flatten().min();
             let wants_read = self.wants_read(&node);
             let busy = (wants_read
@@ -212,7 +212,7 @@ impl LinkDriver {
             {
                 panic!("epoll_wait failed: {error}");
             }
-            self.worker.now = node.now();
+            self.worker.now = node.base.now();
             for event in &events {
                 let connection = match event.token() {
                     LINK => self.connection.as_mut(),
@@ -260,9 +260,9 @@ impl LinkDriver {
                 Ok(bytes) => {
                     total += bytes.len();
                     // Read after the bytes: the lease of a master in sync mode counts on that.
-                    let now = node.now().mono();
+                    let now = node.base.now().mono();
                     self.lookout.note_heard(now);
-                    node.repl().link().handle_input(now, ReplicaInput::Data { link, bytes });
+                    node.ha.repl().link().handle_input(now, ReplicaInput::Data { link, bytes });
                 }
                 Err(why) => self.lose_connection(node, link, &why),
             }
@@ -276,13 +276,13 @@ impl LinkDriver {
             self.is_held() && self.connection.as_ref().is_some_and(|c| c.ahead.is_some());
         !stays_ahead
             && !self.incoming.as_ref().is_some_and(Incoming::is_full)
-            && node.repl().link().wants_read()
+            && node.ha.repl().link().wants_read()
     }
 
     /// Does what the link wants done.
     fn drain(&mut self, node: &Node) {
         loop {
-            let output = node.repl().link().poll_output();
+            let output = node.ha.repl().link().poll_output();
             match output {
                 None => break,
                 Some(output) => self.act(node, output),
@@ -309,7 +309,7 @@ impl LinkDriver {
                 self.drop_incoming(node, link);
             }
             ReplicaOutput::RdbBegin { link, length, replid, .. } => {
-                let same_history = replid == Some(node.log().ids().replid);
+                let same_history = replid == Some(node.log.ids().replid);
                 self.begin_rdb(node, link, length, same_history);
             }
             ReplicaOutput::RdbBytes { link, bytes } => self.rdb_bytes(node, link, bytes),
@@ -323,13 +323,13 @@ impl LinkDriver {
                 {
                     self.refuse_settings(node, &why);
                 }
-                let master = node.repl().link().introduction();
+                let master = node.ha.repl().link().introduction();
                 node.ha().role_input(role::Input::Synced { master, is_full: full });
             }
-            ReplicaOutput::Drained => node.tell_workers(|| node::Message::Resume),
+            ReplicaOutput::Drained => node.base.tell_workers(|| node::Message::Resume),
             ReplicaOutput::Stream { bytes, .. } => self.apply(node, &bytes),
             ReplicaOutput::DropReplicas => {
-                node.master_input(self.worker.now.mono(), MasterInput::DropReplicas, None);
+                node.ha().master_input(self.worker.now.mono(), MasterInput::DropReplicas, None);
             }
             ReplicaOutput::FailoverDone => node.ha().failover_done(),
             ReplicaOutput::FailoverFailed { why } => {
@@ -343,7 +343,7 @@ impl LinkDriver {
         self.buffer.resize(READ_BYTES, 0);
         let (helper, waker) = (self.helper.clone(), Arc::clone(&self.waker));
         let shared = Arc::clone(&self.shared);
-        let settings = shared.node.shared_settings();
+        let settings = shared.node.base.shared_settings();
         let masters = self.tools.supervisor.as_ref().map(|it| (it.masters)()).unwrap_or_default();
         let own_tls = settings.config.tls_replication.then(|| Arc::clone(&shared.tls));
         let (name, may_bind) = (masters.name_of(&host), masters.takes_any_address());
@@ -393,7 +393,7 @@ impl LinkDriver {
             let now = self.worker.now.mono();
             match helped {
                 Helped::Connected(link, request, result) => {
-                    if node.repl().link().link() != link {
+                    if node.ha.repl().link().link() != link {
                         continue;
                     }
                     if let Some(request) = request {
@@ -402,15 +402,15 @@ impl LinkDriver {
                     }
                     match result.and_then(|connected| self.adopt(link, *connected)) {
                         Ok(ip) => {
-                            let place = Place { ip, gateways: node.host().gateways() };
+                            let place = Place { ip, gateways: node.base.host.gateways() };
                             let connected = ReplicaInput::Connected { link, place };
                             let expected = node.expected_master();
-                            node.repl().link().expect_master(expected);
-                            node.repl().link().handle_input(now, connected);
+                            node.ha.repl().link().expect_master(expected);
+                            node.ha.repl().link().handle_input(now, connected);
                         }
                         Err(error) => {
                             let error = error.to_string();
-                            node.repl().link().handle_input(
+                            node.ha.repl().link().handle_input(
                                 now,
                                 ReplicaInput::ConnectFailed { link, error: &error },
                             );
@@ -467,7 +467,7 @@ impl LinkDriver {
     fn lose_connection(&mut self, node: &Node, link: LinkId, error: &str) {
         self.close_connection(node);
         let now = self.worker.now.mono();
-        node.repl().link().handle_input(now, ReplicaInput::Closed { link, error });
+        node.ha.repl().link().handle_input(now, ReplicaInput::Closed { link, error });
     }
 
     /// Ends the connection, and with it the session that applied its stream. What the stream had selected holds for the next
@@ -492,18 +492,18 @@ impl LinkDriver {
     /// Nothing is applied of a link that REPLICAOF has ended meanwhile. For any other, returns the log's tenure.
     fn begin_stream(&mut self, node: &Node, link: LinkId) -> Option<u64> {
         // The applier notes the tenure, by which it learns of a later promotion.
-        node.repl().link().while_current(link, |master| {
+        node.ha.repl().link().while_current(link, |master| {
             let now = self.worker.now.mono().0;
             self.applier =
                 Some(StreamApplier::new(node, master, now, self.worker.index, self.selected_db));
-            node.log().tenure()
+            node.log.tenure()
         })
     }
 
     /// A replica that lacks the group's settings must acknowledge nothing. The next handshake brings them again.
     fn refuse_settings(&mut self, node: &Node, why: &str) {
         crate::log::write(WARNING, &format!("Closing the link to the master: {why}"));
-        let link = node.repl().link().link();
+        let link = node.ha.repl().link().link();
         self.lose_connection(node, link, why);
     }
 
@@ -511,18 +511,18 @@ impl LinkDriver {
     /// sees a live link, and nothing piles up there.
     fn apply(&mut self, node: &Node, bytes: &[u8]) {
         let Some(applier) = &mut self.applier else { return };
-        let (activity, before) = (&node.repl().activity, node.log().offset());
+        let (activity, before) = (&node.ha.repl().activity, node.log.offset());
         activity.begin();
         let result = applier.feed(node, &mut self.worker, bytes);
-        let is_partial = node.log().offset() == before && !applier.is_held();
+        let is_partial = node.log.offset() == before && !applier.is_held();
         activity.end(if is_partial { bytes.len() } else { 0 });
         if let Err(error) = result {
             crate::log::write(
                 WARNING,
                 &format!("{error}, from the master. The link is closed, and a full sync follows."),
             );
-            node.repl().link().note_nonsense();
-            let link = node.repl().link().link();
+            node.ha.repl().link().note_nonsense();
+            let link = node.ha.repl().link().link();
             return self.lose_connection(node, link, "protocol error");
         }
         if let Some(why) = applier.settings_error.take() {
@@ -533,7 +533,7 @@ impl LinkDriver {
                 reason: &failure.reason,
                 unsupported: failure.unsupported,
             };
-            node.repl().link().handle_input(self.worker.now.mono(), input);
+            node.ha.repl().link().handle_input(self.worker.now.mono(), input);
             self.fault_file.update(node);
             if failure.is_partial {
                 // The AOF keeps the last consistent state. A promotion rewrites it from memory.
@@ -544,14 +544,14 @@ impl LinkDriver {
             return self.publish_state(node);
         }
         if std::mem::take(&mut applier.ack_wanted) {
-            node.repl().link().handle_input(self.worker.now.mono(), ReplicaInput::AckRequested);
+            node.ha.repl().link().handle_input(self.worker.now.mono(), ReplicaInput::AckRequested);
         }
     }
 
     /// CLIENT KILL of the master's link closes it; it is then connected again.
     fn close_if_killed(&mut self, node: &Node) {
         if self.applier.as_ref().is_some_and(StreamApplier::is_killed) {
-            let link = node.repl().link().link();
+            let link = node.ha.repl().link().link();
             self.lose_connection(node, link, "killed by a client");
         }
     }
@@ -559,15 +559,15 @@ impl LinkDriver {
     /// What others see of the link.
     fn publish_state(&mut self, node: &Node) {
         // A change of the role overwrites what was published, whenever it comes.
-        let era = node.role().era();
-        let (state, upstream) = node.repl().link().states();
+        let era = node.ha.role().era();
+        let (state, upstream) = node.ha.repl().link().states();
         if self.seen.replace((state, era)) == Some((state, era)) {
             return;
         }
         if state == LinkState::None {
             self.buffer = Vec::new();
         }
-        node.repl().set_upstream(self.worker.now.mono(), upstream);
+        node.ha.repl().set_upstream(self.worker.now.mono(), upstream);
     }
 
     fn after_round(&mut self, node: &Node) {

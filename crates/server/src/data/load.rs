@@ -51,7 +51,7 @@ pub struct LoadReport {
 impl LoadReport {
     /// The database in which the replication stream goes on; an error if this node does not have it.
     pub fn selected_db(&self, node: &Node) -> Result<u32, String> {
-        let (db, databases) = (self.stream_db.unwrap_or(0).max(0), node.keyspace().databases());
+        let (db, databases) = (self.stream_db.unwrap_or(0).max(0), node.keyspace.databases());
         u32::try_from(db).ok().filter(|db| (*db as usize) < databases).ok_or_else(|| {
             format!("the master writes in database {db}, but `databases` is {databases}: raise it")
         })
@@ -71,7 +71,7 @@ pub enum Expired {
 impl Expired {
     /// For DEBUG RELOAD. Redis tells nobody there: its replicas and its append-only file keep such keys.
     pub fn on_reload(node: &Node) -> Expired {
-        if node.is_replica() { Expired::Keep } else { Expired::DropAndTell }
+        if node.ha.is_replica() { Expired::Keep } else { Expired::DropAndTell }
     }
 }
 
@@ -113,12 +113,12 @@ pub fn load_front<R: Read>(
     how: LoadHow<'_>,
 ) -> Result<(LoadReport, RdbReader<R>), String> {
     let mut reader = open(node, input);
-    let report = store_beside(how.beside.unwrap_or(node.keyspace()), |store| {
+    let report = store_beside(how.beside.unwrap_or(&node.keyspace), |store| {
         read(node, &mut reader, how, store)
     })
     .map_err(|text| for_log(node, text))?;
-    reader.refuse_module_data(node.settings().config.drop_module_data)?;
-    node.keyspace().log_origin().set(report.is_log_of_redis);
+    reader.refuse_module_data(node.base.settings().config.drop_module_data)?;
+    node.keyspace.log_origin().set(report.is_log_of_redis);
     say_loaded(&report);
     if let Some(what) = reader.module_data() {
         crate::log::warning(&format!("The RDB has {what}. Only the keys are loaded."));
@@ -129,7 +129,7 @@ pub fn load_front<R: Read>(
 
 /// Removes the key that an error quotes, if `hide-user-data-from-log` is set.
 fn for_log(node: &Node, mut error: String) -> String {
-    if node.settings().config.hide_user_data_from_log
+    if node.base.settings().config.hide_user_data_from_log
         && let (Some(start), Some(end)) = (error.find("key '"), error.rfind('\''))
     {
         error.replace_range(start..=end, "key *redacted*");
@@ -138,7 +138,7 @@ fn for_log(node: &Node, mut error: String) -> String {
 }
 
 fn open<R: Read>(node: &Node, input: R) -> RdbReader<R> {
-    let settings = node.settings();
+    let settings = node.base.settings();
     let options = ReadOptions {
         decode: DecodeOptions { limits: settings.env.limits },
         checksum: settings.config.rdbchecksum && !settings.env.skips_checksums,
@@ -160,7 +160,7 @@ pub fn validate(node: &Node, input: impl Read) -> Result<(), String> {
         }
     }
     report.selected_db(node)?;
-    reader.refuse_module_data(node.settings().config.drop_module_data)?;
+    reader.refuse_module_data(node.base.settings().config.drop_module_data)?;
     node.scripts().validate_libraries(&report.functions).map_err(|why| {
         format!("Failed creating the functions library: {}", String::from_utf8_lossy(&why))
     })
@@ -177,7 +177,7 @@ pub fn read_head(node: &Node, input: impl Read) -> LoadReport {
 
 /// Checks a database number that the file names at `offset`.
 fn database(node: &Node, index: u64, offset: u64) -> Result<usize, String> {
-    let databases = node.keyspace().databases();
+    let databases = node.keyspace.databases();
     usize::try_from(index).ok().filter(|db| *db < databases).ok_or_else(|| {
         format!("the file has keys in database {index}, but `databases` is {databases}: raise it (offset {offset})")
     })
@@ -190,9 +190,9 @@ fn read<R: Read>(
     how: LoadHow<'_>,
     store: &mut Store<'_>,
 ) -> Result<LoadReport, String> {
-    let settings = node.shared_settings();
+    let settings = node.base.shared_settings();
     let key_options = KeyOptions {
-        now: node.now().unix(),
+        now: node.base.now().unix(),
         expire: ExpireRule::Ignore,
         notify: 0,
         touch: true,
@@ -224,7 +224,7 @@ fn read<R: Read>(
                 report.functions.push(source.to_vec());
             }
             Event::Function(source) => {
-                let _no_function_runs = node.keyspace().hold(node.keyspace().all());
+                let _no_function_runs = node.keyspace.hold(node.keyspace.all());
                 node.load_functions(source, how.replace, false).map_err(|text| {
                     let (text, at) = (String::from_utf8_lossy(&text), reader.offset());
                     format!("Failed creating the functions library: {text} (before offset {at})")
@@ -304,8 +304,8 @@ pub fn has_no_key(path: &std::path::Path) -> Result<bool, String> {
 /// Takes the key out that one of the file is to replace (DEBUG RELOAD MERGE).
 fn make_space(node: &Node, db: usize, options: KeyOptions, key: &[u8]) {
     let mut mask = StripeMask::default();
-    mask.add(node.keyspace().stripe_of(key));
-    Keys::new(node.keyspace().hold(mask), db, options).remove(key);
+    mask.add(node.keyspace.stripe_of(key));
+    Keys::new(node.keyspace.hold(mask), db, options).remove(key);
 }
 
 fn note_aux(report: &mut LoadReport, name: &[u8], value: &[u8]) {
@@ -337,13 +337,13 @@ pub fn take_all(node: &Node) -> Vec<DbStripe> {
 /// The same; `first` is called under the same hold of all stripes.
 pub fn take_all_after(node: &Node, first: impl FnOnce()) -> Vec<DbStripe> {
     let options = KeyOptions {
-        now: node.now().unix(),
+        now: node.base.now().unix(),
         expire: ExpireRule::Ignore,
         notify: 0,
         touch: false,
         policy: MemoryPolicy::Lru,
     };
-    let mut keys = Keys::new(node.keyspace().hold(node.keyspace().all()), 0, options);
+    let mut keys = Keys::new(node.keyspace.hold(node.keyspace.all()), 0, options);
     first();
     let (_, tables) = keys.flush(None);
     node.flush_functions();

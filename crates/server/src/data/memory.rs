@@ -46,7 +46,7 @@ pub struct MemoryCron {
 impl MemoryCron {
     /// For a node that [`read_limit`] has told its limit.
     pub fn new(node: &Node) -> MemoryCron {
-        let budget = node.settings().memory;
+        let budget = node.base.settings().memory;
         MemoryCron {
             container: budget.is_container.then_some(budget.hard),
             high: os::cgroup::memory_high(),
@@ -60,7 +60,7 @@ impl MemoryCron {
     /// One round, after a sleep of `slept`. True while defragmentation runs.
     pub fn run(&mut self, node: &Node, slept: Duration, may_have_changed: bool) -> bool {
         self.follow_limit(node);
-        let budget = node.settings().memory;
+        let budget = node.base.settings().memory;
         if budget.hard > 0 && (may_have_changed || node.is_near_hard_limit()) {
             if node.is_near_hard_limit() {
                 memory::purge();
@@ -82,11 +82,13 @@ impl MemoryCron {
                 read_limit(node);
             }
         }
-        if std::mem::replace(&mut self.version, node.settings_version()) != self.version
+        if std::mem::replace(&mut self.version, node.base.settings_version()) != self.version
             || high != self.high
         {
-            let warnings =
-                [node.memory_warning(), throttle_warning(node.settings().memory.data, self.high)];
+            let warnings = [
+                node.memory_warning(),
+                throttle_warning(node.base.settings().memory.data, self.high),
+            ];
             let warning =
                 warnings.into_iter().flatten().reduce(|first, second| format!("{first} {second}"));
             if let Some(text) = warning.as_ref().filter(|_| warning != self.warning) {
@@ -122,7 +124,7 @@ fn measure() -> (u64, u64) {
 
 impl Defragger {
     fn run(&mut self, node: &Node, slept: Duration) -> bool {
-        let is_enabled = node.settings().config.activedefrag;
+        let is_enabled = node.base.settings().config.activedefrag;
         if (is_enabled || node.is_near_hard_limit()) && self.measured.elapsed() >= MEASURE_PERIOD {
             self.measured = Instant::now();
             self.plan(node, is_enabled);
@@ -144,7 +146,7 @@ impl Defragger {
         if effort <= node.defrag_stats().effort() || self.fruitless.is_some() {
             return;
         }
-        node.defrag_stats().set_effort(effort, node.now().mono_us);
+        node.defrag_stats().set_effort(effort, node.base.now().mono_us);
         self.pass.get_or_insert_with(|| {
             let text = format!("Starting active defrag: {waste} bytes wasted beside {allocated}");
             crate::log::write(VERBOSE, &text);
@@ -158,10 +160,10 @@ impl Defragger {
         memory::use_thread_cache(true);
         memory::purge();
         let (_, waste) = measure();
-        let is_whole = pass.stripe == node.keyspace().stripes();
+        let is_whole = pass.stripe == node.keyspace.stripes();
         self.fruitless = (is_whole && waste.abs_diff(pass.waste) <= pass.waste / 8)
             .then(|| (Instant::now(), waste));
-        node.defrag_stats().set_effort(0, node.now().mono_us);
+        node.defrag_stats().set_effort(0, node.base.now().mono_us);
         crate::log::write(VERBOSE, &format!("Active defrag done: {waste} bytes wasted"));
     }
 }
@@ -169,11 +171,11 @@ impl Defragger {
 impl Pass {
     /// Works for about `time`. True at the end of the pass.
     fn work(&mut self, node: &Node, time: Duration) -> bool {
-        let blocks = node.settings().config.active_defrag_max_scan_fields.min(STEP_BLOCKS);
+        let blocks = node.base.settings().config.active_defrag_max_scan_fields.min(STEP_BLOCKS);
         let (begun, mut breaks) = (Instant::now(), Breaks::new());
-        while self.stripe < node.keyspace().stripes() {
+        while self.stripe < node.keyspace.stripes() {
             let mut step = Defrag::new(&memory::is_in_sparse_slab, blocks as usize);
-            let mut held = node.keyspace().hold(StripeMask::of(self.stripe));
+            let mut held = node.keyspace.hold(StripeMask::of(self.stripe));
             let is_done = held.stripe(self.stripe).defrag_step(&mut self.at, &mut step);
             held.hand_on();
             let [hits, misses] =
@@ -187,7 +189,7 @@ impl Pass {
             }
             breaks.take(node);
         }
-        self.stripe == node.keyspace().stripes()
+        self.stripe == node.keyspace.stripes()
     }
 }
 

@@ -107,8 +107,8 @@ impl Server {
     pub fn replace_data_of(&self, round: u64) {
         if let Some(digest) = self.digest().filter(|digest| digest.round == round) {
             let node = self.node();
-            node.repl().link().note_wrong_data(node.now().mono(), digest.incarnation);
-            node.repl().wake_driver();
+            node.ha.repl().link().note_wrong_data(node.base.now().mono(), digest.incarnation);
+            node.ha.repl().wake_driver();
         }
     }
 
@@ -240,17 +240,18 @@ fn build(
     ));
     let log = Arc::new(Log::new(random_replid(), config.repl_backlog_size));
     // One runner more than workers: the link to the master runs commands, too.
-    let node = Node::new(NodeOptions {
+    let node_options = NodeOptions {
         config: config.clone(),
         mailboxes,
         runners: workers + 1,
         stripes: STRIPES,
         host: system,
         control: Box::new(ProcessHost(Arc::clone(&tools))),
-        data_host: Some(Box::new(ProcessHost(Arc::clone(&tools)))),
+
         run_id: random_hex(40),
         log: Arc::clone(&log),
-    });
+    };
+    let node = Node::new(node_options, Some(Arc::new(ProcessHost(Arc::clone(&tools)))));
     memory::read_limit(&node);
     node.ha().set_awaits_clock(tools.supervisor.is_some());
     if tools.supervisor.as_ref().is_some_and(|it| it.needs_proofs) {
@@ -260,15 +261,15 @@ fn build(
     let master = MasterSide::new(
         now,
         Arc::clone(&log),
-        Arc::clone(node.commit().replicas()),
+        Arc::clone(node.ha.commit().replicas()),
         master_options(&config),
         Prng::new(random_seed()),
     );
     let link =
         ReplicaLink::new(Arc::clone(&log), replica_options(&config), Prng::new(random_seed()));
-    node.repl().install(master, link, Box::new(ReplicationDriver(Arc::clone(&tools))));
+    node.ha.repl().install(master, link, Box::new(ReplicationDriver(Arc::clone(&tools))));
 
-    let is_sync = node.settings().config.replication_mode == config::ReplicationMode::Sync;
+    let is_sync = node.base.settings().config.replication_mode == config::ReplicationMode::Sync;
     let policy = if is_sync || tools.supervisor.is_some() { Policy::Fewest } else { Policy::All };
     let shared = Shared::new(node, tools.file.container.is_some(), policy)?;
     let node = Arc::clone(&shared.node);
@@ -303,7 +304,7 @@ fn build(
     runtime::spawn("free", {
         let node = Arc::clone(&node);
         move || {
-            cores::keep_to(&node.settings().config, Work::Background);
+            cores::keep_to(&node.base.settings().config, Work::Background);
             cron::free(&node, &trash_queue);
         }
     })?;
@@ -376,10 +377,10 @@ impl Startup {
     fn load(self) -> Result<(), String> {
         let (node, config) = (Arc::clone(&self.shared.node), &self.config);
         let mut worker = Worker::new(&node, self.link_index, self.seed);
-        worker.now = node.now();
+        worker.now = node.base.now();
         let files = aof::Files::new(config);
         if self.tools.supervisor.as_ref().is_some_and(|it| it.has_backup) {
-            node.log().expect_backup();
+            node.log.expect_backup();
         }
         let (claim, shares_dir) = match self.access {
             aof::default::Access::Own(claim) => (Some(claim), false),
@@ -398,7 +399,7 @@ impl Startup {
             self.tools.rdb.watch(config.dbfilename.as_path(), chain.is_none(), is_spare);
         }
         // Loading is no traffic; errors in it count.
-        node.stats().reset_traffic();
+        node.base.stats.reset_traffic();
         node.mark_started();
         // The commands of an append-only file are changes that the RDB may lack: save points count them, as in Redis.
         if chain.is_none() {
@@ -424,7 +425,7 @@ impl Startup {
         runtime::spawn("aof", {
             let node = Arc::clone(&node);
             move || {
-                cores::keep_to(&node.settings().config, Work::Background);
+                cores::keep_to(&node.base.settings().config, Work::Background);
                 writer.run();
             }
         })?;
@@ -450,7 +451,7 @@ impl Startup {
                 driver.run()
             }
         })?;
-        node.ha().role_input(role::Input::Loaded { has_keys: node.keyspace().key_count() > 0 });
+        node.ha().role_input(role::Input::Loaded { has_keys: node.keyspace.key_count() > 0 });
         node.persistence().end_loading();
         announce_ready(config);
         Ok(())

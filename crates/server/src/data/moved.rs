@@ -15,7 +15,7 @@ pub fn announce(shared: Arc<Shared>) {
     // Without a thread, the next call tries again.
     let _ = runtime::spawn("announce", move || {
         let (identity, targets) =
-            shared.node.role().ask(|role| (role.identity().clone(), role.claim_targets()));
+            shared.node.ha.role().ask(|role| (role.identity().clone(), role.claim_targets()));
         let others = identity.peers.iter().filter(|peer| targets.iter().all(|it| it.0 != **peer));
         let claimed = targets.iter().map(|(peer, relation)| (peer, Some(*relation)));
         for (peer, relation) in claimed.chain(others.map(|peer| (peer, None))) {
@@ -31,7 +31,7 @@ pub fn announce(shared: Arc<Shared>) {
 
 /// Connects to another server of the group. Returns the local IP address too.
 pub fn connect(shared: &Shared, peer: &Endpoint) -> std::io::Result<(net::Client, Option<IpAddr>)> {
-    let settings = shared.node.shared_settings();
+    let settings = shared.node.base.shared_settings();
     let config = &settings.config;
     let source = config.bind_source_addr.to_str().parse().ok();
     let mut stream =
@@ -47,10 +47,10 @@ pub fn connect(shared: &Shared, peer: &Endpoint) -> std::io::Result<(net::Client
 /// The offset that this node claims. It is 0 unless the node has data that must be kept, and could be promoted.
 fn claimed_offset(node: &node::Node, config: &config::Config) -> u64 {
     let is_fit = !config.is_cache()
-        && (config.replica_priority != 0 || !node.is_replica())
+        && (config.replica_priority != 0 || !node.ha.is_replica())
         && !node.persistence().is_loading()
-        && node.keyspace().key_count() > 0;
-    if is_fit { node.log().offset() } else { 0 }
+        && node.keyspace.key_count() > 0;
+    if is_fit { node.log.offset() } else { 0 }
 }
 
 fn tell(
@@ -59,7 +59,7 @@ fn tell(
     peer: &Endpoint,
     relation: Option<Relation>,
 ) -> std::io::Result<()> {
-    let settings = shared.node.shared_settings();
+    let settings = shared.node.base.shared_settings();
     let config = &settings.config;
     let (mut client, _) = connect(shared, peer)?;
     if let Some(login) = config.login() {
@@ -68,7 +68,7 @@ fn tell(
     }
     let own = node::replica_options(config);
     let (host, port) = (own.announce_ip.unwrap_or_default(), own.listening_port.to_string());
-    if let Some(group) = shared.node.sync_group_name() {
+    if let Some(group) = shared.node.ha().sync_group_name() {
         // Only a node in sync mode accepts this.
         client.call(&["REPLCONF", "moved", &group, &identity.node, &host, &port])?;
     }
@@ -78,7 +78,7 @@ fn tell(
             group: group.to_owned(),
             at: Endpoint { host: host.clone(), port: own.listening_port },
             promotions: identity.promotions,
-            replid: shared.node.log().ids().replid.to_string(),
+            replid: shared.node.log.ids().replid.to_string(),
             offset: claimed_offset(&shared.node, config),
             relation,
         };

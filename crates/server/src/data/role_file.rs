@@ -88,7 +88,7 @@ impl RoleFile {
                 crate::log::write(WARNING, &format!("Cannot save the role in {path}: {error}"));
             }
         }
-        if let Some(assignment) = node.role().ask(|role| role.record().assignment.clone()) {
+        if let Some(assignment) = node.ha.role().ask(|role| role.record().assignment.clone()) {
             compare_masters(node, assignment);
         }
     }
@@ -101,7 +101,7 @@ impl RoleFile {
 
     fn store_identity(&self, node: &Node) -> io::Result<()> {
         let mut stored = self.stored_identity.lock().unwrap_or_else(PoisonError::into_inner);
-        let changed = node.role().ask(|role| {
+        let changed = node.ha.role().ask(|role| {
             // A server that has never been in a group leaves no file.
             let is_needed =
                 stored.is_some() || role.record().watched || role.identity().group.is_some();
@@ -118,7 +118,7 @@ impl RoleFile {
 
     fn store(&self, node: &Node, even_if_unchanged: bool) -> io::Result<()> {
         let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
-        let record = node.role().ask(|role| role.record().clone());
+        let record = node.ha.role().ask(|role| role.record().clone());
         if record == *stored && !even_if_unchanged {
             return Ok(());
         }

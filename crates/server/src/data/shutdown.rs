@@ -35,7 +35,7 @@ pub fn begin(tools: &Arc<Tools>, how: ShutdownHow) {
 
 fn begin_for(tools: &Arc<Tools>, how: ShutdownHow, by: Cause) {
     let node = &tools.shared().node;
-    let Some(number) = node.shutdown().begin(how) else { return };
+    let Some(number) = node.base.shutdown.begin(how) else { return };
     let thread = Arc::clone(tools);
     let spawned = runtime::spawn("shutdown", move || end(&thread, number, how, by));
     if let Err(why) = spawned {
@@ -51,17 +51,18 @@ fn begin_for(tools: &Arc<Tools>, how: ShutdownHow, by: Cause) {
 fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
     let node = &tools.shared().node;
     // Redis's periodic work is what looks for signals: who has paused it has time for SHUTDOWN ABORT.
-    while by != Cause::Command && node.is_cron_paused() && node.shutdown().is_wanted(number) {
+    while by != Cause::Command && node.base.is_cron_paused() && node.base.shutdown.is_wanted(number)
+    {
         os::thread::sleep(LOOK);
     }
-    if !node.shutdown().is_wanted(number) {
+    if !node.base.shutdown.is_wanted(number) {
         return;
     }
     crate::log::routine(WARNING, Routine::Always, "User requested shutdown...");
     runtime::process::notify_supervisor("STOPPING=1\n");
 
-    let config = node.shared_settings().config.clone();
-    let mono = || node.now().mono();
+    let config = node.base.shared_settings().config.clone();
+    let mono = || node.base.now().mono();
     let saves = wants_save(tools, how) && !may_skip_rdb(node);
     let facts = ShutdownFacts {
         cause: by,
@@ -75,13 +76,13 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
     plan.warning().inspect(|text| crate::log::warning(text));
     let mut handed_over = false;
     if let Some(until) = plan.handover_until() {
-        let was_replica = node.is_replica();
-        node.shutdown_waits_until(until);
+        let was_replica = node.ha.is_replica();
+        node.base.shutdown.wait_until(until);
         handed_over = super::handover::run(&tools.shared(), number, until) && !was_replica;
         if handed_over {
             crate::log::write(NOTICE, "Another node is the master now.");
         }
-        if !node.shutdown().is_wanted(number) {
+        if !node.base.shutdown.is_wanted(number) {
             return;
         }
     }
@@ -93,14 +94,16 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
     // What is saved, and what replicas get, is what clients were told: nothing comes after it.
     if node.hold_writes_for_shutdown(number, timeout_ms > 0) {
         let until = mono() + timeout_ms;
-        node.shutdown_waits_until(until);
+        node.base.shutdown.wait_until(until);
         crate::log::write(NOTICE, "Waiting for replicas before shutting down.");
-        while node.shutdown().is_wanted(number) && mono() < until && !node.replicas_have_all(mono())
+        while node.base.shutdown.is_wanted(number)
+            && mono() < until
+            && !node.replicas_have_all(mono())
         {
             os::thread::sleep(LOOK);
         }
     }
-    if !node.shutdown().is_wanted(number) {
+    if !node.base.shutdown.is_wanted(number) {
         return;
     }
     report_replicas(tools);
@@ -108,11 +111,11 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
     let is_explicit =
         by == Cause::Command || tools.supervisor.as_ref().is_some_and(|it| it.has_signal_flags);
     let insists = how.force && is_explicit;
-    tools.complete_aof(|| !insists && node.shutdown().is_wanted(number));
+    tools.complete_aof(|| !insists && node.base.shutdown.is_wanted(number));
     let (asked, how) =
         (how, ShutdownHow { force: insists || (how.force && !tools.aof.is_lost(node)), ..how });
     let stopped = super::sync::Stopped::note(node);
-    let follows = node.is_replica() && node.repl().is_link_up();
+    let follows = node.ha.is_replica() && node.ha.repl().is_link_up();
     let has_other_copy = handed_over || may_skip_rdb(node) || follows;
     if !finish_files(tools, number, how, plan.save_until(has_other_copy)) {
         crate::log::write(
@@ -130,7 +133,7 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
     if !wants_save(tools, how) {
         save_flush(tools, number, Duration::from_millis(plan.flush_save_ms(mono())));
     }
-    if !node.shutdown().forbid_abort(number) {
+    if !node.base.shutdown.forbid_abort(number) {
         return;
     }
     if let Some(stopped) = stopped {
@@ -153,7 +156,7 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
         .filter(|client| client.replica.load(Ordering::Relaxed))
         .collect();
     let is_unsent = || {
-        node.repl().master().unsent_bytes() > 0
+        node.ha.repl().master().unsent_bytes() > 0
             || replicas.iter().any(|client| client.omem.load(Ordering::Relaxed) > 0)
     };
     while is_unsent() && begun.elapsed() < LAST_BYTES {
@@ -174,8 +177,9 @@ fn save_cluster_config(node: &Node) {
         return;
     }
     node.call_cluster(|machine, now| machine.save_config(now));
-    let until = node.now().mono() + NODES_CONF_MS;
-    while node.drive_cluster(|machine, _| machine.unsaved().is_some()) && node.now().mono() < until
+    let until = node.base.now().mono() + NODES_CONF_MS;
+    while node.drive_cluster(|machine, _| machine.unsaved().is_some())
+        && node.base.now().mono() < until
     {
         os::thread::sleep(LOOK);
     }
@@ -183,7 +187,7 @@ fn save_cluster_config(node: &Node) {
 
 fn report_replicas(tools: &Tools) {
     let node = &tools.shared().node;
-    let report = node.laggards(node.now().mono());
+    let report = node.laggards(node.base.now().mono());
     for line in &report.lines {
         crate::log::write(WARNING, line);
     }
@@ -234,11 +238,11 @@ fn may_skip_rdb(node: &Node) -> bool {
 /// would load either file.
 pub(super) fn saves_by_default(tools: &Tools) -> bool {
     let (node, supervisor) = (&tools.shared().node, tools.supervisor.as_ref());
-    let config = &node.shared_settings().config;
+    let config = &node.base.shared_settings().config;
     let is_declined =
         || node.group_settings().image().is_some_and(|it| it.directives.contains_key("save"));
     let stands_in = match config.appendonly {
-        true => !has_whole_aof(node) && (node.in_sync().is_on() || supervisor.is_some()),
+        true => !has_whole_aof(node) && (node.ha.in_sync().is_on() || supervisor.is_some()),
         false => supervisor.is_some_and(|it| it.saves_at_shutdown) && !is_declined(),
     };
     stands_in || !config.save.is_empty()
@@ -255,10 +259,10 @@ fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> 
     crate::log::write(NOTICE, "Saving the final RDB snapshot before exiting.");
     runtime::process::notify_supervisor("STATUS=Saving the final RDB snapshot\n");
     let left = until.map(|until| {
-        let left = until.since(node.now().mono());
+        let left = until.since(node.base.now().mono());
         Duration::from_millis(left.max(1))
     });
-    let files = Files::new(&node.settings().config);
+    let files = Files::new(&node.base.settings().config);
     let owns_list = tools.supervisor.is_none() && has_whole_aof(node);
     let extent = owns_list.then(|| covers::Extent::of(&files)).flatten();
     let Some(saved) = tools.last_save(number, true, left) else {
@@ -310,9 +314,9 @@ fn save_flush(tools: &Tools, number: u64, limit: Duration) {
 /// SIGTERM and SIGINT begin a shutdown. A second SIGINT ends the server at once.
 pub fn on_signal(tools: &Arc<Tools>, by: Cause) {
     let node = &tools.shared().node;
-    let config = &node.shared_settings().config;
+    let config = &node.base.shared_settings().config;
     let (name, flags) = match by {
-        Cause::Interrupt if node.shutdown().is_running() => {
+        Cause::Interrupt if node.base.shutdown.is_running() => {
             crate::log::write(WARNING, "You insist... exiting now.");
             let _ = os::fs::remove_file(super::snapshot::temp_file());
             return runtime::end(1);

@@ -97,7 +97,7 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
     let aborted = &tools.aborted;
     for job in jobs {
         let work = if matches!(job, Job::Rewrite(_)) { Work::Rewrite } else { Work::Save };
-        cores::keep_to(&shared.node.settings().config, work);
+        cores::keep_to(&shared.node.base.settings().config, work);
         match job {
             Job::Rewrite(generation) => rewrite(&shared.node, &tools.aof, generation),
             Job::Background => {
@@ -146,7 +146,7 @@ fn save_emptied(node: &Node, tools: &Tools) {
     {
         crate::log::write(WARNING, &why);
         // Who has turned saving off since wants no further tries.
-        if node.settings().config.save.is_empty() && !state.snapshots_cancelled() {
+        if node.base.settings().config.save.is_empty() && !state.snapshots_cancelled() {
             state.settle_flushes(start);
         }
     }
@@ -155,7 +155,7 @@ fn save_emptied(node: &Node, tools: &Tools) {
 /// Replaces the RDB by one that has only the functions. That needs no pass, so any thread can do it after a FLUSHALL. The flush is
 /// still owed its save, which adds the keys that were written since.
 pub fn save_without_keys(node: &Node, tools: &Tools) {
-    let (config, state) = (&node.shared_settings().config, node.persistence());
+    let (config, state) = (&node.base.shared_settings().config, node.persistence());
     let temp = os::folder().join(format!(
         "temp-flush-{:x}-{}.rdb",
         super::random_seed(),
@@ -188,7 +188,7 @@ pub fn save_without_keys(node: &Node, tools: &Tools) {
 
 fn background(node: &Node, tools: &Tools) {
     let state = node.persistence();
-    let started = node.now();
+    let started = node.base.now();
     crate::log::write(NOTICE, "Background saving started");
     // What FLUSHALL has removed since is not to be in a file.
     let start = state.save_start();
@@ -197,13 +197,13 @@ fn background(node: &Node, tools: &Tools) {
         save_unless(node, tools, Wanted::SomeDay, &is_void, &|| state.due_save().note_begun(node));
     // It may have failed before its cut.
     state.due_save().note_begun(node);
-    let secs = (node.now().mono_us - started.mono_us) / 1_000_000;
+    let secs = (node.base.now().mono_us - started.mono_us) / 1_000_000;
     let given_up = result.is_err() && (state.snapshots_cancelled() || is_void());
     match &result {
         Ok(()) => crate::log::write(NOTICE, "Background saving terminated with success"),
         Err(why) => crate::log::write(WARNING, &format!("Background saving error: {why}")),
     }
-    state.end_bgsave(node.now().unix(), secs, (!given_up).then_some(result.is_ok()));
+    state.end_bgsave(node.base.now().unix(), secs, (!given_up).then_some(result.is_ok()));
 }
 
 /// The file that becomes `dbfilename` when it is complete.
@@ -230,7 +230,7 @@ fn save_unless(
     is_void: &dyn Fn() -> bool,
     begun: &dyn Fn(),
 ) -> Result<(), String> {
-    let settings = node.shared_settings();
+    let settings = node.base.shared_settings();
     // `CONFIG SET dir` is for the next save.
     let folder = os::folder();
     let path = folder.join(settings.config.dbfilename.as_path());
@@ -247,7 +247,7 @@ fn save_unless(
     });
     match result {
         Ok(dirty) => {
-            state.note_saved(start, dirty, node.now().unix());
+            state.note_saved(start, dirty, node.base.now().unix());
             crate::log::write(NOTICE, "DB saved on disk");
             Ok(())
         }
@@ -266,11 +266,11 @@ fn write_file(
     is_void: &dyn Fn() -> bool,
     begun: &dyn Fn(),
 ) -> io::Result<u64> {
-    let in_steps = node.settings().config.rdb_save_incremental_fsync;
+    let in_steps = node.base.settings().config.rdb_save_incremental_fsync;
     let file = SyncedFile::create(node, path, in_steps, wanted)?;
     let (how, mut dirty) = (RdbOf::default(), 0);
     let mut at_cut = || {
-        dirty = node.dirty();
+        dirty = node.base.dirty();
         None
     };
     let file = write_rdb_from(node, file, &how, is_void, &mut at_cut, &mut |_| begun())?;
@@ -281,8 +281,8 @@ fn write_file(
 
 /// A new base file for the append-only file, from the moment at which the log is cut.
 fn rewrite(node: &Node, control: &AofControl, generation: u64) {
-    let rdb = node.settings().config.aof_use_rdb_preamble;
-    let temp = Files::new(&node.settings().config).temp_base();
+    let rdb = node.base.settings().config.aof_use_rdb_preamble;
+    let temp = Files::new(&node.base.settings().config).temp_base();
     let due = node.persistence().due_rewrite();
     let mut cut = || {
         due.note_begun(node);
@@ -295,15 +295,15 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
             // Nothing is recorded, and the base stands for itself.
             return None;
         }
-        if !node.log().wants_file() {
-            node.log().open_file();
+        if !node.log.wants_file() {
+            node.log.open_file();
         }
-        Some(node.log().cut_file())
+        Some(node.log.cut_file())
     };
     let prepared = control.ask(AofTask::Prepare);
     let begun = Instant::now();
     let give_up = || !control.is_current(generation);
-    let result = Files::new(&node.settings().config)
+    let result = Files::new(&node.base.settings().config)
         .make_dir()
         .and(prepared)
         .map_err(io::Error::other)
@@ -343,7 +343,7 @@ pub fn write_base(
     give_up: &dyn Fn() -> bool,
     at_cut: AtCut<'_>,
 ) -> io::Result<()> {
-    let in_steps = node.settings().config.aof_rewrite_incremental_fsync;
+    let in_steps = node.base.settings().config.aof_rewrite_incremental_fsync;
     let file = SyncedFile::create_base(node, path, in_steps)?;
     let file = if rdb {
         let how = RdbOf { aof_base: Some(Link::at(cut)), ..RdbOf::default() };
@@ -364,14 +364,14 @@ fn write_commands(
 ) -> io::Result<SyncedFile> {
     let (mut mark, mut functions) = (None, Vec::new());
     begin_pass(node, None, encoder::COMMANDS, || {
-        mark = at_cut().or_else(|| Some(node.log().mark_snapshot(false)));
+        mark = at_cut().or_else(|| Some(node.log.mark_snapshot(false)));
         functions = node.function_sources();
     });
     let mut sink =
         CommandSink { output: io::BufWriter::new(file), db: None, crc: Crc64::new(), length: 0 };
     let result = (|| {
-        if node.settings().config.aof_timestamp_enabled {
-            sink.put(format!("#TS:{}\r\n", node.now().unix().secs()).as_bytes())?;
+        if node.base.settings().config.aof_timestamp_enabled {
+            sink.put(format!("#TS:{}\r\n", node.base.now().unix().secs()).as_bytes())?;
         }
         sink.put(link.line().as_bytes())?;
         if let Some(mark) = mark.filter(|mark| mark.has_backlog) {
@@ -397,7 +397,7 @@ fn begin_pass(node: &Node, slots: Option<&SlotBits>, encoder: PassEncoder, at_cu
     let _no_reload =
         node.persistence().reload_lock().read().unwrap_or_else(PoisonError::into_inner);
     let since = Instant::now();
-    let begun = node.keyspace().begin_pass(slots, encoder, at_cut);
+    let begun = node.keyspace.begin_pass(slots, encoder, at_cut);
     assert!(begun, "one thread makes all passes");
     note_lock(node, since);
 }
@@ -484,13 +484,13 @@ fn write_rdb_from<W: Outlet>(
     started: &mut dyn FnMut(SnapshotMark),
 ) -> io::Result<W> {
     let &RdbOf { for_replicas, filter, ref slots, .. } = how;
-    let settings = node.shared_settings();
+    let settings = node.base.shared_settings();
     let compress = settings.config.rdbcompression;
     let encoder = encoder::for_rdb(&settings.config);
     let (mut mark, mut sessions, mut scripts, mut group_settings) = (None, None, None, None);
     let mut functions = Vec::new();
     begin_pass(node, slots.as_ref(), encoder, || {
-        let mut take_mark = || at_cut().or_else(|| Some(node.log().mark_snapshot(for_replicas)));
+        let mut take_mark = || at_cut().or_else(|| Some(node.log.mark_snapshot(for_replicas)));
         (mark, sessions) = match for_replicas && slots.is_none() && !filter.exclude_data {
             true => {
                 group_settings =
@@ -508,14 +508,14 @@ fn write_rdb_from<W: Outlet>(
             functions = node.function_sources();
         }
     });
-    let timed = node.keyspace().pass_has_timed_fields();
+    let timed = node.keyspace.pass_has_timed_fields();
     if timed && filter.no_field_times && !filter.exclude_data {
         // One came since `refusal` looked.
         abandon(node);
         return Err(io::Error::other("a hash field was given a TTL"));
     }
     // The lowest version that holds the data; the records are the same in all.
-    let version = if node.keyspace().pass_has_extended_streams() {
+    let version = if node.keyspace.pass_has_extended_streams() {
         VERSION_EXTENDED_STREAMS
     } else if timed {
         VERSION_FIELD_TIMES
@@ -558,12 +558,12 @@ fn write_aux<W: Write>(
     history: Option<HistoryMark>,
     aof_base: Option<Link>,
 ) -> io::Result<()> {
-    let now = node.now();
+    let now = node.base.now();
     stream.aux(b"redis-ver", node::command::REDIS_VERSION.as_bytes())?;
     stream.aux_int(b"redis-bits", 64)?;
     stream.aux_int(b"ctime", now.unix().secs())?;
-    stream.aux_int(b"used-mem", node.host().used_memory() as i64)?;
-    if node.keyspace().log_origin().is_redis() {
+    stream.aux_int(b"used-mem", node.base.host.used_memory() as i64)?;
+    if node.keyspace.log_origin().is_redis() {
         stream.aux_int(keyspace::LogOrigin::AUX, 1)?;
     }
     if let Some(link) = aof_base {
@@ -600,7 +600,7 @@ fn with_stream_end(
 ) -> io::Result<()> {
     let tail = stream_before(node, offset).unwrap_or_default();
     let bytes: u64 = tail.iter().map(|chunk| chunk.len() as u64).sum();
-    let verbatim = offset - bytes >= node.log().stats().public_from;
+    let verbatim = offset - bytes >= node.log.stats().public_from;
     let head = tail::aux_head(&History { id: *replid.as_bytes(), offset, db, verbatim });
     let mut parts = vec![&head[..]];
     parts.extend(tail.iter().map(|chunk| &chunk[..]));
@@ -608,7 +608,7 @@ fn with_stream_end(
 }
 
 fn stream_notes(node: &Node) -> Vec<u8> {
-    let log = node.log();
+    let log = &node.log;
     let earlier =
         log.ancestors().into_iter().rev().map(|(id, end)| Note::Earlier(*id.as_bytes(), end));
     let archived = log.stats().archived.filter(|it| it.is_reported);
@@ -620,15 +620,15 @@ const STREAM_END_MAX: u64 = 16 << 20;
 
 /// What the backlog has before `offset`. The chunks share the log's memory: keys would be evicted to make room for a copy.
 fn stream_before(node: &Node, offset: u64) -> Option<Vec<Chunk>> {
-    let stats = node.log().stats();
+    let stats = node.log.stats();
     let wanted = stats.size.max(stats.kept_for_archive().unwrap_or(0));
     let most = wanted.min(STREAM_END_MAX).min(node.aof().free_space().unwrap_or(u64::MAX) / 32);
     let from = offset.saturating_sub(most).max(stats.first_byte_offset.checked_sub(1)?);
-    let mut cursor = node.log().cursor_at(from)?;
+    let mut cursor = node.log.cursor_at(from)?;
     let mut left = usize::try_from(offset.checked_sub(from)?).ok()?;
     let mut tail = Vec::new();
     while left > 0 {
-        let bytes = node.log().read(&mut cursor, left, &mut tail).ok().filter(|n| *n > 0)?;
+        let bytes = node.log.read(&mut cursor, left, &mut tail).ok().filter(|n| *n > 0)?;
         cursor.advance(bytes);
         left -= bytes;
     }

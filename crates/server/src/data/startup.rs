@@ -166,7 +166,7 @@ impl Loader<'_> {
             Kind::Aof => {
                 let manifest = self.open_aof()?;
                 let found = self.load_aof(manifest)?;
-                let has_keys = self.node.keyspace().key_count() > 0;
+                let has_keys = self.node.keyspace.key_count() > 0;
                 if is_volatile && has_keys && !stored.has(Kind::Rdb) {
                     return Err(fatal(format!(
                         "{aof_name} holds an AOF with data, but this server is set to store nothing. Set `appendonly yes` to keep \
@@ -198,7 +198,7 @@ impl Loader<'_> {
             Keeps::Aof => Some(stored.newest_with_aof()),
             _ => stored.newest_otherwise(),
         };
-        let is_member = self.node.in_sync().is_on() && !aof::is_implied(self.node);
+        let is_member = self.node.ha.in_sync().is_on() && !aof::is_implied(self.node);
         match kind {
             Some(Kind::Rdb) if (keeps == Keeps::Aof || is_member) && self.aof_reaches_rdb() => {
                 Some(Kind::Aof)
@@ -209,7 +209,7 @@ impl Loader<'_> {
     }
 
     fn has_complete_aof(&self) -> bool {
-        self.node.in_sync().is_on() && self.sync.last_complete().is_some_and(|file| file.is_aof)
+        self.node.ha.in_sync().is_on() && self.sync.last_complete().is_some_and(|file| file.is_aof)
     }
 
     fn aof_reaches_rdb(&self) -> bool {
@@ -257,7 +257,7 @@ impl Loader<'_> {
 
     fn start_over(&self) {
         load::flush_all(self.node);
-        self.node.log().forget_restored();
+        self.node.log.forget_restored();
     }
 
     fn end_of_rdb(&self) -> Option<DataFile> {
@@ -324,7 +324,7 @@ impl Loader<'_> {
         let files = vec![os::folder().join(self.config.dbfilename.as_path())];
         let restored = load_data(self.node, self.config, self.is_machine)
             .map_err(|why| Damage { files, why })?;
-        let has_data = restored.is_some() || self.node.keyspace().key_count() > 0;
+        let has_data = restored.is_some() || self.node.keyspace.key_count() > 0;
         Ok(Found {
             manifest,
             chain: None,
@@ -351,7 +351,7 @@ impl Loader<'_> {
             is_torn: place.as_ref().is_some_and(|place| place.is_torn),
             is_edited: place
                 .as_ref()
-                .map_or(node.keyspace().key_count() > 0, |place| place.is_extended),
+                .map_or(node.keyspace.key_count() > 0, |place| place.is_extended),
             ..aof_end(place.as_ref().map(|place| place.history))
         };
         let restored = go_on_from_file(node, self.config, place, self.is_machine);
@@ -378,8 +378,8 @@ fn go_on_from_file(
     is_machine: bool,
 ) -> Option<Restored> {
     let mut place =
-        place.filter(|place| (place.history.db as usize) < node.keyspace().databases())?;
-    if config.replicaof.is_some() && !node.log().expects_backup() {
+        place.filter(|place| (place.history.db as usize) < node.keyspace.databases())?;
+    if config.replicaof.is_some() && !node.log.expects_backup() {
         (place.tail, place.earlier) = Default::default();
     }
     place.quiet.take_if(|_| !is_machine);
@@ -428,17 +428,17 @@ impl Restored {
         let Restored { replid, offset, stream_db, is_torn, .. } = *self;
         let has_only_foreign_keys = is_replica && node.has_only_foreign_keys();
         let facts = role::HistoryFacts { is_replica, is_torn, has_only_foreign_keys };
-        match node.role().ask(|role| role.restore_history(facts)) {
+        match node.ha.role().ask(|role| role.restore_history(facts)) {
             role::Restore::Nothing => {}
             role::Restore::AsMaster => {
-                node.log().restore_as_master(replid, offset, stream_db);
-                node.log().inherit(rebuilt);
+                node.log.restore_as_master(replid, offset, stream_db);
+                node.log.inherit(rebuilt);
             }
-            role::Restore::AsAncestor => node.log().restore_near(replid, offset),
+            role::Restore::AsAncestor => node.log.restore_near(replid, offset),
             role::Restore::AsReplica { keeps_data } => {
-                node.log().restore_as_replica(replid, offset, stream_db);
-                node.log().inherit(rebuilt);
-                node.repl().link().note_restored();
+                node.log.restore_as_replica(replid, offset, stream_db);
+                node.log.inherit(rebuilt);
+                node.ha.repl().link().note_restored();
                 if keeps_data {
                     node.ha().keep_data();
                 }
@@ -462,7 +462,7 @@ fn load_data(node: &Node, config: &Config, is_machine: bool) -> Result<Option<Re
     };
     let started = Instant::now();
     node.persistence()
-        .note_load_size(node.now().unix(), file.metadata().map_or(0, |meta| meta.len()));
+        .note_load_size(node.base.now().unix(), file.metadata().map_or(0, |meta| meta.len()));
     // A master's history goes on from where the file ends, and the removals of expired keys are the
     // first that happens in it.
     let restore = |report: &LoadReport| {

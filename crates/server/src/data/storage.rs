@@ -24,7 +24,7 @@ pub struct Storage {
 /// Looks at the disk, saves a lost RDB again, and deletes one that is no longer needed.
 pub fn tend(tools: &Tools) -> Storage {
     let node = &tools.shared().node;
-    let (config, saves) = (&node.shared_settings().config, node.persistence());
+    let (config, saves) = (&node.base.shared_settings().config, node.persistence());
     let files = Files::new(config);
     let unfinished = size_of(&files.temp_base());
     let free_bytes = os::sys::free_bytes_at(&files.dir)
@@ -37,7 +37,7 @@ pub fn tend(tools: &Tools) -> Storage {
     let lacks_rdb = !config.appendonly
         && !config.save.is_empty()
         && matches!(finding, Finding::Gone | Finding::Foreign(_));
-    if lacks_rdb && !saves.is_saving() && !saves.is_loading() && !node.shutdown().is_running() {
+    if lacks_rdb && !saves.is_saving() && !saves.is_loading() && !node.base.shutdown.is_running() {
         saves.schedule_bgsave();
     }
     // Until then, a restart may need the RDB to prove that this node has every write.

@@ -48,7 +48,7 @@ impl Files {
     /// The loop of the thread that writes them.
     fn run(mut self, node: &Node, writes: &Receiver<(SyncStore, String)>) {
         while !runtime::has_ended() {
-            let write = match node.in_sync().awaits_fsync() {
+            let write = match node.ha.in_sync().awaits_fsync() {
                 true => writes.recv_timeout(MARK_PERIOD).ok(),
                 false => match writes.recv() {
                     Ok(write) => Some(write),
@@ -147,7 +147,7 @@ pub fn leave_in_sync_set(node: &Node, shutdown: u64) {
     node.ha().wake_sync();
     let begun = Instant::now();
     while node.ha().is_leaving_in_sync_set()
-        && node.shutdown().is_wanted(shutdown)
+        && node.base.shutdown.is_wanted(shutdown)
         && begun.elapsed() < LEAVE
     {
         os::thread::sleep(Duration::from_millis(2));
@@ -165,14 +165,14 @@ impl Stopped {
     /// `None` unless the node is in sync mode or a master that has left it, and nothing can change its data any more.
     pub fn note(node: &Node) -> Option<Stopped> {
         let is_still = !node.scripts().is_busy() && !node.persistence().is_loading();
-        let is_asked = node.in_sync().is_on() || node.ha().has_left_sync();
+        let is_asked = node.ha.in_sync().is_on() || node.ha().has_left_sync();
         (is_asked && is_still).then(|| Stopped {
-            dirty: node.dirty(),
-            incarnation: node.repl().link().incarnation(),
+            dirty: node.base.dirty(),
+            incarnation: node.ha.repl().link().incarnation(),
             rdb: DataFile {
                 is_aof: false,
-                history: node.log().ids().replid.to_string(),
-                offset: node.log().offset(),
+                history: node.log.ids().replid.to_string(),
+                offset: node.log.offset(),
                 ..DataFile::default()
             },
         })
@@ -181,12 +181,13 @@ impl Stopped {
     /// Records where a complete file must end. The next start compares that with what it loads, so a failed save is noticed.
     pub fn record(self, node: &Node, has_aof: bool) {
         let is_written = node.file_lag() == 0 && node.aof().error().is_none();
-        if (node.dirty(), node.repl().link().incarnation()) != (self.dirty, self.incarnation)
+        if (node.base.dirty(), node.ha.repl().link().incarnation())
+            != (self.dirty, self.incarnation)
             || (has_aof && !is_written)
         {
             return;
         }
-        let offset = if has_aof { node.log().offset_in_file() } else { self.rdb.offset };
+        let offset = if has_aof { node.log.offset_in_file() } else { self.rdb.offset };
         node.ha().record_stop(DataFile { is_aof: has_aof, offset, ..self.rdb });
         let begun = Instant::now();
         while !node.ha().has_recorded_stop() && begun.elapsed() < STOP {

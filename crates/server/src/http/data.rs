@@ -25,7 +25,7 @@ pub fn probe(node: &Node, probe: Probe) -> Result<(), String> {
             // That is how an isolated master looks.
             require(node.why_writes_held() != Some("too-few-replicas"), "too-few-replicas")
         }
-        _ if node.is_shutting_down() => Err("shutting-down".into()),
+        _ if node.base.shutdown.is_running() => Err("shutting-down".into()),
         Probe::Replica => require(!is_master, "master").and(require(is_linked, "link-down")),
         Probe::Ready => match status.in_sync_mode() {
             Some(sync) => require(sync.is_member, "not-member"),
@@ -41,7 +41,7 @@ pub fn metrics(node: &Node, user: &[u8], out: &mut Metrics) {
     out.add_status(&status.sections, shard.as_deref());
     out.add_fields(&cluster_info.unwrap_or_default());
 
-    let config = &node.shared_settings().config;
+    let config = &node.base.shared_settings().config;
     // Like redis_exporter, report empty databases, but only the usual ones.
     let usual = if config.cluster_enabled { 1 } else { config.databases.min(16) };
     for db in (0..usual).map(|index| format!("db{index}")) {
@@ -61,7 +61,7 @@ pub fn metrics(node: &Node, user: &[u8], out: &mut Metrics) {
     let held = ha.sync_blocker().filter(|_| !ha.is_replica).or_else(|| node.why_writes_held());
     let help = "Whether this master holds or refuses writes, and why.";
     out.flag("redoubt_writes_held", help, &[("reason", held.unwrap_or(""))], held.is_some());
-    let transitions = node.role().transitions();
+    let transitions = node.ha.role().transitions();
     for (change, kinds) in [
         ("promoted", &[Transition::Promoted, Transition::TookOver][..]),
         ("repointed", &[Transition::Repointed]),
@@ -77,19 +77,19 @@ pub fn metrics(node: &Node, user: &[u8], out: &mut Metrics) {
 }
 
 fn latencies(node: &Node, out: &mut Metrics) {
-    let (length, newest) = node.slowlog_summary();
+    let (length, newest) = node.base.slowlog_summary();
     let (id, usec) = newest.unwrap_or_default();
     out.gauge("redis_slowlog_length", "Entries in the slow log.", &[], length as f64);
     out.gauge("redis_slowlog_last_id", "ID of the newest slow log entry.", &[], id as f64);
     let help = "Duration of the newest slow log entry.";
     out.gauge("redis_last_slow_execution_duration_seconds", help, &[], usec as f64 / 1e6);
-    for (event, (time, ms)) in node.latency_spikes() {
+    for (event, (time, ms)) in node.base.latency_spikes() {
         let labels = [("event_name", event)];
         out.gauge("redis_latency_spike_last", "Unix time of the last spike.", &labels, time as f64);
         let help = "Duration of the last spike.";
         out.gauge("redis_latency_spike_duration_seconds", help, &labels, ms as f64 / 1e3);
     }
-    for latency in node.command_latencies() {
+    for latency in node.base.command_latencies() {
         let below = |bound: u64| -> u64 {
             latency.buckets.iter().take_while(|(top, _)| *top < bound).map(|(_, calls)| calls).sum()
         };

@@ -31,7 +31,7 @@ pub fn start(
     shared: &Arc<Shared>,
     sentinel: Option<&Arc<SharedMachine>>,
 ) -> Result<Arc<dyn Source>, String> {
-    let config = &shared.node.shared_settings().config;
+    let config = &shared.node.base.shared_settings().config;
     let source = Arc::new(Process { shared: Arc::clone(shared), sentinel: sentinel.cloned() });
     if config.http_port == 0 {
         return Ok(source);
@@ -63,7 +63,7 @@ impl Source for Process {
 
     fn authorize(&self, peer: web::Peer, login: Option<&Login>) -> Result<(), Denial> {
         let node = &self.shared.node;
-        let config = &node.shared_settings().config;
+        let config = &node.base.shared_settings().config;
         let has_password = !node.access().default_user().rules().needs_no_password();
         if config.protected_mode && !has_password && !peer.is_local() {
             let why =

@@ -22,7 +22,7 @@ fn label(name: &[u8]) -> String {
 /// `shard` is the label that the node's other metrics have.
 pub fn metrics(node: &Node, user: &[u8], shard: &str, out: &mut Metrics) {
     let Some(report) = node.report_queues(user) else { return };
-    let now = node.now().unix().0;
+    let now = node.base.now().unix().0;
     for QueueState { reading, workers, is_named } in &report.queues {
         let (queue, id) = (&reading.queue, reading.queue.id());
         let (library, db) = (queue.library.title().to_lowercase(), format!("db{}", queue.db()));

@@ -27,7 +27,7 @@ pub type Back = Box<dyn FnOnce(Delivery) + Send>;
 
 /// The value of `bind-source-addr`.
 pub fn source_address(shared: &Shared) -> std::io::Result<Option<std::net::IpAddr>> {
-    let config = &shared.node.settings().config;
+    let config = &shared.node.base.settings().config;
     let parse = |text| String::from_utf8_lossy(text).parse().map_err(std::io::Error::other);
     config.bind_source_addr.non_empty().map(parse).transpose()
 }
@@ -47,7 +47,7 @@ pub fn connect(
             // Redis notices a refusal when it writes.
             _ => Broken::Write,
         })?;
-    if shared.node.settings().config.tls_cluster {
+    if shared.node.base.settings().config.tls_cluster {
         shared
             .tls
             .connect(host)
@@ -152,10 +152,10 @@ impl MigrateClient {
     fn await_commit(&self, parcel: &Parcel) -> bool {
         let node = &self.shared.node;
         let mut needs = Dependency { copies: parcel.copies, ..Dependency::default() };
-        let began = node.now().mono();
-        while !node.may_send(&mut needs) {
-            if node.in_sync().discards(needs.copies)
-                || node.now().mono().since(began) >= parcel.timeout_ms
+        let began = node.base.now().mono();
+        while !node.ha().may_send(&mut needs) {
+            if node.ha.in_sync().discards(needs.copies)
+                || node.base.now().mono().since(began) >= parcel.timeout_ms
             {
                 return false;
             }

@@ -31,7 +31,7 @@ impl Shared {
 
     /// Reads the certificates again, on SIGHUP.
     pub(crate) fn reload_certificates(&self) {
-        tls::reload(&self.tls, &self.node.shared_settings().config);
+        tls::reload(&self.tls, &self.node.base.shared_settings().config);
     }
 
     fn listen_again(&self, new: &Config, kinds: &[Kind]) -> Result<(), String> {
@@ -40,7 +40,7 @@ impl Shared {
             .reopen(kinds, new)
             .map_err(|_| "Unable to listen on this port. Check server logs.")?;
         self.new_listeners.lock().unwrap_or_else(PoisonError::into_inner).append(&mut opened);
-        self.node.tell_worker(0, node::Message::Resume);
+        self.node.base.tell_worker(0, node::Message::Resume);
         Ok(())
     }
 }

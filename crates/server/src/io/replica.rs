@@ -274,14 +274,14 @@ pub fn pump(node: &Node, conn: &mut Conn, now: MonoMs, sent_total: &mut u64) -> 
     let result = pump_feed(node, conn, &mut feed, now, sent_total);
     if now.since(feed.served_at) >= SERVED_PERIOD_MS {
         feed.served_at = now;
-        node.commit().replicas().note_served(ConnId(conn.session.id()), now);
+        node.ha.commit().replicas().note_served(ConnId(conn.session.id()), now);
     }
     let is_stuck = *sent_total == before && feed.has_data_to_send(conn);
     feed.stuck_since = is_stuck.then(|| feed.stuck_since.unwrap_or(now));
     let stuck_ms = feed.stuck_since.map(|since| now.since(since));
     conn.feed = Some(feed);
     conn.session.info.omem.store(conn.pending_output() as u64, Relaxed);
-    if stuck_ms.is_some_and(|ms| ms > u64::from(node.settings().config.repl_timeout) * 1000) {
+    if stuck_ms.is_some_and(|ms| ms > u64::from(node.base.settings().config.repl_timeout) * 1000) {
         let text =
             format!("Disconnecting timedout replica (full sync): {}", conn.session.info.addr);
         crate::log::write(crate::log::WARNING, &text);
@@ -306,13 +306,13 @@ fn pump_feed(
     // Before a handover or an exit, writes are paused and nothing is kept back.
     if let (Some(pace), Step::Log { cursor, .. }) = (&mut feed.pace, &feed.step)
         && let Some(position) = cursor.position()
-        && let Some(due_at) = pace.hold(node.log().offset().saturating_sub(position), now)
-        && !(node.is_shutting_down() || node.paused(node.now().unix(), true))
+        && let Some(due_at) = pace.hold(node.log.offset().saturating_sub(position), now)
+        && !(node.base.shutdown.is_running() || node.ha.paused(node.base.now().unix(), true))
     {
         return Pumped::Later(due_at);
     }
     let id = ConnId(conn.session.id());
-    let (mut sent, most) = (0, feed.begin_turn(node.log().offset()));
+    let (mut sent, most) = (0, feed.begin_turn(node.log.offset()));
     let result = match &mut feed.step {
         Step::Idle => Pumped::Waits,
         Step::Snapshot { queue, current, trailer } => loop {
@@ -329,7 +329,7 @@ fn pump_feed(
                             break Pumped::Broken;
                         }
                         feed.step = Step::Idle;
-                        node.master_input(now, MasterInput::TransferDone { conn: id }, None);
+                        node.ha().master_input(now, MasterInput::TransferDone { conn: id }, None);
                         break Pumped::Waits;
                     }
                 }
@@ -352,7 +352,7 @@ fn pump_feed(
                 break Pumped::More;
             }
             chunks.clear();
-            match node.log().read(cursor, TURN_BYTES, chunks) {
+            match node.log.read(cursor, TURN_BYTES, chunks) {
                 Ok(0) => {
                     feed.offset_seen = None;
                     break Pumped::Waits;

@@ -81,7 +81,7 @@ impl NewConn {
 
 /// The size of the pools from which this node's channels borrow.
 pub(super) fn pool_bytes(node: &node::Node) -> usize {
-    Pool::size_for(node.settings().memory.data)
+    Pool::size_for(node.base.settings().memory.data)
 }
 
 impl LocalNode for Shared {
@@ -90,11 +90,11 @@ impl LocalNode for Shared {
     }
 
     fn run_id(&self) -> &str {
-        self.node.run_id()
+        &self.node.base.run_id
     }
 
     fn maxclients(&self) -> u32 {
-        self.node.settings().config.maxclients
+        self.node.base.settings().config.maxclients
     }
 
     fn router_id(&self) -> u64 {

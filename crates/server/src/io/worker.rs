@@ -157,13 +157,13 @@ impl Shared {
         let shared = Arc::new(Shared {
             instance: Instance::current(),
             in_container,
-            handover: Handover::new(node.workers(), policy),
+            handover: Handover::new(node.base.workers(), policy),
             pool: Arc::default(),
             queues: SnapshotQueues::default(),
             new_listeners: Mutex::default(),
             listening: listen::Listening::default(),
             migrate_clients: Default::default(),
-            tls: Arc::new(super::tls::at_start(&node.shared_settings().config)?),
+            tls: Arc::new(super::tls::at_start(&node.base.shared_settings().config)?),
             sleep_until_us: Default::default(),
             node: Arc::new(node),
         });
@@ -176,7 +176,7 @@ impl Shared {
         self.handover.loads[worker].fetch_add(1, Ordering::Relaxed);
         self.handover.queues[worker].lock().unwrap_or_else(PoisonError::into_inner).push(new);
         // Any message wakes the worker, which then looks at its queue.
-        self.node.tell_worker(worker, Message::OpenGate);
+        self.node.base.tell_worker(worker, Message::OpenGate);
     }
 }
 
@@ -346,7 +346,7 @@ impl EventLoop {
                 )
             })
         };
-        if let Err(error) = self.shared.node.mailbox(self.worker.index).sleep(wait)
+        if let Err(error) = self.shared.node.base.mailbox(self.worker.index).sleep(wait)
             && error.kind() != ErrorKind::Interrupted
         {
             panic!("epoll_wait failed: {error}");
@@ -356,7 +356,7 @@ impl EventLoop {
         self.turn_began_us = self.worker.now.mono_us;
         self.idle_us =
             self.turn_began_us.wrapping_sub(self.worker.stats.cycle_usec.load(Ordering::Relaxed));
-        if self.shared.node.mailbox(self.worker.index).is_signalled() {
+        if self.shared.node.base.mailbox(self.worker.index).is_signalled() {
             // Older than what clients have just sent: who learns of a write elsewhere and asks here gets the
             // messages about it first.
             self.take_messages();
@@ -382,7 +382,7 @@ impl EventLoop {
 
     /// Counts one turn of the loop; returns for how long it was at work, us.
     fn count_turn(&self) -> u64 {
-        let (stats, now_us) = (&self.worker.stats, self.shared.node.host().mono_us());
+        let (stats, now_us) = (&self.worker.stats, self.shared.node.base.host.mono_us());
         let took_us = now_us.saturating_sub(self.turn_began_us);
         bump(&stats.cycles, 1);
         bump(&stats.cycle_usec, took_us);
@@ -402,7 +402,7 @@ impl EventLoop {
 
     /// Serves what has happened to sockets, and reads on where more may have come.
     fn run_events(&mut self, events: &Events) {
-        if !self.yielding.is_empty() && !self.shared.node.has_full_mailbox() {
+        if !self.yielding.is_empty() && !self.shared.node.base.has_full_mailbox() {
             self.again.extend(std::mem::take(&mut self.yielding));
         }
         let again = std::mem::take(&mut self.again);
@@ -454,7 +454,7 @@ impl EventLoop {
             || self.trunks.has_work()
             || self.pump_again
             || (self.gate_open && !self.gated.is_empty())
-            || self.shared.node.mailbox(self.worker.index).is_signalled()
+            || self.shared.node.base.mailbox(self.worker.index).is_signalled()
         {
             return Duration::ZERO;
         }
@@ -484,7 +484,7 @@ impl EventLoop {
     fn stand_still(&self) {
         let until = self.shared.sleep_until_us.load(Ordering::Acquire);
         if until != 0 {
-            let now = self.shared.node.now().mono_us;
+            let now = self.shared.node.base.now().mono_us;
             if now < until {
                 os::thread::sleep(Duration::from_micros(until - now));
             }
@@ -492,7 +492,7 @@ impl EventLoop {
     }
 
     fn tick(&mut self) {
-        self.worker.now = self.shared.node.now();
+        self.worker.now = self.shared.node.base.now();
         self.worker.follow_settings(&self.shared.node);
         self.shared.node.note_awake(self.worker.now);
     }
@@ -531,7 +531,7 @@ impl EventLoop {
         node.session_ended(session);
         if session.is_replica {
             self.shared.queues.drop_conn(id);
-            node.master_input(now, MasterInput::Closed { conn: ConnId(id) }, None);
+            node.ha().master_input(now, MasterInput::Closed { conn: ConnId(id) }, None);
             self.publish_streaming();
         }
     }
@@ -541,7 +541,7 @@ impl EventLoop {
             .conns
             .iter()
             .any(|(_, conn)| conn.feed.as_ref().is_some_and(|feed| feed.is_streaming()));
-        self.shared.node.repl().set_streaming(self.worker.index, any);
+        self.shared.node.ha.repl().set_streaming(self.worker.index, any);
     }
 
     // ---- writing -------------------------------------------------------------------------

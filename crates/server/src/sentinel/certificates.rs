@@ -43,12 +43,13 @@ pub fn set(node: &Node, pairs: &[&[u8]]) -> Result<(), String> {
             "ERR Invalid argument '{name}' to SENTINEL CONFIG SET of TLS settings"
         ));
     }
-    let old = node.shared_settings();
+    let old = node.base.shared_settings();
     let prepared =
         old.config.prepare_set(pairs, SetRules::default()).map_err(|error| error.to_string())?;
     // One name is enough: the host reloads all TLS settings at once.
     if let Some(change) = prepared.changes.first() {
-        node.control()
+        node.base
+            .control
             .config_changed(&old.config, &prepared.config, change.directive.name)
             .map_err(|why| SetError::not_applied(change.name, &why).to_string())?;
     }

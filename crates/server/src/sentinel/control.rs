@@ -69,7 +69,7 @@ impl Control {
         self.driver.send(News::ShutDown(done));
         let _ = is_done.recv_timeout(LAST_WRITE);
         self.disk.settle(LAST_WRITE);
-        let config = &self.shared().node.shared_settings().config;
+        let config = &self.shared().node.base.shared_settings().config;
         for (path, what) in [(&config.pidfile, "pid"), (&config.unixsocket, "unix socket")] {
             if let Some(path) = path.non_empty_path() {
                 log::notice(&format!("Removing the {what} file."));

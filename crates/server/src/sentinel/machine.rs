@@ -133,7 +133,7 @@ impl SharedMachine {
 
     fn beside(&self) -> Beside {
         // With an `aclfile` users have no place in the configuration file.
-        let config = &self.node.settings().config;
+        let config = &self.node.base.settings().config;
         let has_file = config.aclfile.non_empty().is_some();
         let users = if has_file { Vec::new() } else { self.node.access().lines() };
         Beside { users, log_level: config.loglevel, tls: certificates::lines(config) }
@@ -171,7 +171,7 @@ impl SharedMachine {
 
     /// The time, as the machine takes it.
     pub fn now(&self) -> Now {
-        machine_time(self.node.now())
+        machine_time(self.node.base.now())
     }
 
     /// Something has happened.
@@ -225,7 +225,7 @@ impl SharedMachine {
             // It changes nothing, so the disk has no part in it.
             let _ = inner.machine.command_in_view(now, view, &argv, &mut reply);
             inner.collect();
-            self.node.tell_worker(
+            self.node.base.tell_worker(
                 asker.worker,
                 Message::Unblock {
                     client: asker.client,
@@ -282,7 +282,7 @@ impl SharedMachine {
                 }
                 None => held.bytes,
             };
-            self.node.tell_worker(
+            self.node.base.tell_worker(
                 held.worker,
                 Message::Unblock {
                     client: held.client,
@@ -298,7 +298,7 @@ impl SharedMachine {
 
     /// SENTINEL CONFIG SET may have changed the log level.
     fn follow_log_level(&self, level: &str) {
-        let old = self.node.shared_settings();
+        let old = self.node.base.shared_settings();
         let Some(level) = LogLevel::from_word(level.as_bytes()) else { return };
         if level != old.config.loglevel {
             crate::log::set_level(host_level(level));
@@ -308,7 +308,7 @@ impl SharedMachine {
 
     /// SENTINEL CONFIG SET may have changed the rules by which clients see the nodes.
     fn follow_rules(&self, rules: &str) {
-        let old = self.node.shared_settings();
+        let old = self.node.base.shared_settings();
         let Ok(views) = AnnounceViews::read(rules) else { return };
         if views == old.config.announce_view {
             return;
@@ -335,7 +335,7 @@ impl SharedMachine {
             return None;
         }
         if certificates::is_request(args, "get") {
-            certificates::get(&self.node.settings().config, &argv[3..], reply);
+            certificates::get(&self.node.base.settings().config, &argv[3..], reply);
             return None;
         }
         if certificates::is_request(args, "set") {
@@ -489,7 +489,7 @@ mod tests {
     }
 
     fn answers(machine: &SharedMachine) -> Vec<(u64, String)> {
-        let messages = machine.node.mailbox(0).take().into_iter();
+        let messages = machine.node.base.mailbox(0).take().into_iter();
         messages
             .filter_map(|message| match message {
                 Message::Unblock { client: CLIENT, ticket, bytes, .. } => {

@@ -133,7 +133,7 @@ fn build(
     let node = node(&config, mailbox, Arc::clone(&system), control.clone());
     crate::data::memory::read_limit(&node);
     let shared = Shared::new(node, file.container.is_some(), runtime::balance::Policy::All)?;
-    let (node, now) = (Arc::clone(&shared.node), shared.node.now());
+    let (node, now) = (Arc::clone(&shared.node), shared.node.base.now());
     control.attach(&shared);
     system.note_startup_memory();
     crate::crash::describe(&node);
@@ -209,17 +209,18 @@ fn spawn_votes_writer(mut file: VotesFile, inbox: Inbox) -> Result<Sender<String
 
 /// A node with one worker and no data.
 fn node(config: &Config, mailbox: Mailbox, system: Arc<System>, control: Control) -> Node {
-    Node::new(NodeOptions {
+    let options = NodeOptions {
         config: Config { databases: 1, ..config.clone() },
         mailboxes: vec![mailbox],
         runners: 1,
         stripes: 1,
         host: system,
         control: Box::new(control),
-        data_host: None,
+
         run_id: random_hex(40),
         log: Arc::new(Log::new(random_replid(), 16 * 1024)),
-    })
+    };
+    Node::new(options, None)
 }
 
 fn machine_options(config: &Config) -> sentinel::Options {

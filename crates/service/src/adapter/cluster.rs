@@ -182,7 +182,7 @@ impl Adapter for Cluster {
         others.retain(|it| it.id != me.id && it.shard().is_some() && it.shard() == me.shard());
         self.ports.watch(&others, self.options.source());
         let silent_ms =
-            roles.node()?.settings().config.cluster_node_timeout + crate::observe::SILENT_MS;
+            roles.node()?.base.settings().config.cluster_node_timeout + crate::observe::SILENT_MS;
         health.vitals.silent_ports = self.ports.silent(now, silent_ms);
         Some(self.reporter.observe(now, roles.node()?, formation, health))
     }
@@ -217,7 +217,7 @@ impl Adapter for Cluster {
         else {
             return false;
         };
-        let asked_at = node.now().unix().0.unsigned_abs();
+        let asked_at = node.base.now().unix().0.unsigned_abs();
         match action {
             ClusterAction::FollowRoster => {
                 self.logins.update(saved);

@@ -88,14 +88,14 @@ impl Agent {
     fn compare(&mut self, source: Option<&Info>) -> Result<Option<String>, String> {
         let (node, comparison) = (self.data.role().node(), &mut self.comparison);
         // A link that is down is an obstacle by itself, and must not keep the machines from following.
-        if source.is_some() && !node.repl().is_link_up() {
+        if source.is_some() && !node.ha.repl().is_link_up() {
             return Ok(None);
         }
         let has_reached = |theirs: &Position| {
             let own = position_of(node);
             own.replid == theirs.replid && own.offset >= theirs.offset
         };
-        let local = Local { keyspace: node.keyspace(), has_reached: &has_reached };
+        let local = Local { keyspace: &node.keyspace, has_reached: &has_reached };
         let result = self.connection.with_link(|link| match source {
             Some(info) => comparison.advance(link, &local, info, COMPARING),
             None => comparison.finish(link, &local, FINISHING),
@@ -149,5 +149,5 @@ impl Agent {
 
 /// How far a data node has applied its log.
 pub fn position_of(node: &Node) -> Position {
-    Position { replid: node.log().ids().replid.to_string(), offset: node.log().offset() }
+    Position { replid: node.log.ids().replid.to_string(), offset: node.log.offset() }
 }

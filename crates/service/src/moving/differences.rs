@@ -98,8 +98,8 @@ impl Memory {
     pub fn of(info: &Info, node: &node::Node) -> Memory {
         let (number, settings, log) = (
             |name| info.number::<u64>(name).unwrap_or(0),
-            node.shared_settings(),
-            node.log().stats(),
+            node.base.shared_settings(),
+            node.log.stats(),
         );
         // When memory runs short, the backlog shrinks to its share. It will grow at least that far.
         let backlog = if settings.memory.data > 0 {

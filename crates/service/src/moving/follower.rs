@@ -293,8 +293,8 @@ impl Follower {
                 .collect(),
             have_others_arrived: views().all(|(_, view)| view.has_arrived),
             position: (!node.persistence().is_loading()).then(|| position_of(node)),
-            incarnation: node.repl().link().incarnation(),
-            is_linked: node.repl().is_link_up(),
+            incarnation: node.ha.repl().link().incarnation(),
+            is_linked: node.ha.repl().is_link_up(),
             settled: is_settled.then_some(self.route),
             is_established: formation.saved().roster.as_ref().is_some_and(|it| it.is_established),
             copies: healths.find(|it| it.is_serving()).map(|it| it.copies as usize),
@@ -330,7 +330,7 @@ impl Follower {
                 .send(Job::Look { copies_users: self.route == Route::Source && self.is_confirmed });
         }
         if self.route == Route::Group {
-            self.node().keyspace().module_writes().stop();
+            self.node().keyspace.module_writes().stop();
         }
         let has_source =
             self.report.as_ref().is_ok_and(|it| it.info.is_master()) && self.process.is_some();

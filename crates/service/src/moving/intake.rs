@@ -177,7 +177,7 @@ impl Intake {
                     Some(node) if self.loaded.is_some() => {
                         log::notice(&format!(
                             "Loaded {} from {}",
-                            plural(node.keyspace().key_count(), "key"),
+                            plural(node.keyspace.key_count(), "key"),
                             path.display()
                         ));
                         formation.handle_input(now, Input::Loaded);

@@ -24,7 +24,7 @@ impl World {
         for host in self.hosts(Program::Machine) {
             let node = self.sim.inspect(host, Service::node).flatten();
             let Some(node) = node.filter(|_| !self.sim.may_hold_locks(host)) else { continue };
-            let (log, stats) = (node.log(), node.log().stats());
+            let (log, stats) = (&node.log, node.log.stats());
             let Some(bytes) = stats.unarchived() else { continue };
             let from = stats.offset - bytes;
             let ids = log.ancestors().into_iter().map(|it| it.0).chain([log.ids().replid]);

@@ -35,8 +35,8 @@ impl World {
         }
         let (run_id, permit) = self.checks.permits.entry(host).or_default();
         let result = self.sim.inspect(host, |shared: &server::io::worker::Shared| {
-            if run_id != shared.node.run_id() {
-                (*run_id, *permit) = (shared.node.run_id().to_owned(), None);
+            if *run_id != shared.node.base.run_id {
+                (*run_id, *permit) = (shared.node.base.run_id.to_owned(), None);
             }
             shared.node.ha().invariants(permit)
         });

@@ -86,9 +86,9 @@ impl World {
         let offset = sample.position.as_ref().filter(|_| is_known && !self.is_master(replica))?.1;
         self.node(replica, |node| {
             (
-                node.settings().config.replica_priority.into(),
+                node.base.settings().config.replica_priority.into(),
                 Reverse(offset),
-                node.run_id().to_owned(),
+                node.base.run_id.to_owned(),
             )
         })
     }

@@ -222,7 +222,7 @@ pub fn ask_to_lead(world: &mut World, node: HostId, sentinel: HostId) {
                 node,
                 false,
                 channel.as_bytes(),
-                node.run_id().as_bytes(),
+                node.base.run_id.as_bytes(),
                 0,
                 &mut Vec::new(),
             )

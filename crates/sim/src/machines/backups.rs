@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn only_a_machine_with_all_of_the_unarchived_log_shows_its_size() {
         let archived = |scene: &Scene, host| {
-            let stats = scene.world.sim.inspect(host, Service::node).flatten()?.log().stats();
+            let stats = scene.world.sim.inspect(host, Service::node).flatten()?.log.stats();
             Some(stats.offset - stats.unarchived()?)
         };
         let strain = |scene: &mut Scene| {

@@ -139,7 +139,7 @@ impl Scene {
                     .flatten()
                     .filter(|_| !world.sim.may_hold_locks(host));
                 let Some(record) =
-                    node.and_then(|node| world.sim.on(host, || node.sync_group_name()))
+                    node.and_then(|node| world.sim.on(host, || node.ha().sync_group_name()))
                 else {
                     continue;
                 };

@@ -87,7 +87,7 @@ impl Scene {
     fn full_syncs(&self) -> u64 {
         let of = |host: &HostId| {
             let node = self.node(*host);
-            self.world.sim.on(*host, || node.repl().master().stats().full)
+            self.world.sim.on(*host, || node.ha.repl().master().stats().full)
         };
         self.hosts.iter().map(of).sum()
     }

@@ -150,7 +150,9 @@ impl Logins {
             if let Some(name) = book.granted.iter().find(|name| admits(name) != Some(true)) {
                 return Err(format!("node{host} lacks the granted {name}"));
             }
-            if world.node(*host, |node| node.settings().config.acllog_max_len) < Some(book.value) {
+            if world.node(*host, |node| node.base.settings().config.acllog_max_len)
+                < Some(book.value)
+            {
                 return Err(format!("node{host} has lost {DIRECTIVE} {}", book.value));
             }
         }
@@ -190,7 +192,7 @@ impl Book {
         }
         for Accepted { host, login, as_master, started_us } in std::mem::take(&mut self.accepted) {
             let (name, at_us) = &self.revoked[login];
-            let is_asynchronous = world.node(host, |node| !node.in_sync().is_on()) == Some(true);
+            let is_asynchronous = world.node(host, |node| !node.ha.in_sync().is_on()) == Some(true);
             let failover_us = last_asynchronous_failover_us(world);
             let how = match () {
                 () if failover_us >= *at_us

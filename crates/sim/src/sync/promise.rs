@@ -194,7 +194,7 @@ impl Promise {
         };
         world.sim.is_running(node)
             && self.groups.iter().any(appoints)
-            && world.node(node, |node| node.in_sync().is_serving()) == Some(true)
+            && world.node(node, |node| node.ha.in_sync().is_serving()) == Some(true)
     }
 
     /// Whether the voters that have their files on such hosts can commit the record.
@@ -302,7 +302,8 @@ impl Promise {
                 host.lost_us = host.lost_us.max(machine.exited_us);
             }
         }
-        let is_unbound = world.node(node, |node| !node.is_replica() && !node.in_sync().is_on());
+        let is_unbound =
+            world.node(node, |node| !node.ha.is_replica() && !node.ha.in_sync().is_on());
         if is_unbound == Some(true) && machine.disk_replaced_us > 0 {
             let (from, to) = (now_us.saturating_sub(LOOK_MS * 1000), now_us + LOOK_MS * 1000);
             match host.unbound_us.last_mut().filter(|last| last.end >= from) {
@@ -313,7 +314,7 @@ impl Promise {
                 None => {}
             }
         }
-        let Some(id) = world.node(node, |node| node.repl().link().incarnation()) else { return };
+        let Some(id) = world.node(node, |node| node.ha.repl().link().incarnation()) else { return };
         let before = host.running.replace((machine.started_us, id));
         if before.is_some_and(|(started_us, old)| started_us == machine.started_us && old != id) {
             host.lost_us = now_us - 1;

@@ -61,7 +61,7 @@ impl World {
 
     /// True if the node has loaded and considers itself a master.
     pub fn is_master(&self, host: HostId) -> bool {
-        self.is_loaded(host) && self.node(host, Node::is_replica) == Some(false)
+        self.is_loaded(host) && self.node(host, |node| node.ha.is_replica()) == Some(false)
     }
 
     /// The nodes that consider themselves masters.
@@ -71,17 +71,19 @@ impl World {
 
     /// The host that a replica tries to follow.
     pub fn follows(&self, host: HostId) -> Option<HostId> {
-        self.host_at(&self.node(host, |node| node.role().ask(|role| role.master().cloned()))??.host)
+        self.host_at(
+            &self.node(host, |node| node.ha.role().ask(|role| role.master().cloned()))??.host,
+        )
     }
 
     /// True if the node is a replica with a working link.
     pub fn link_up(&self, host: HostId) -> bool {
-        self.node(host, |node| node.is_replica() && node.repl().is_link_up()) == Some(true)
+        self.node(host, |node| node.ha.is_replica() && node.ha.repl().is_link_up()) == Some(true)
     }
 
     /// The replication id and offset of a node that has loaded.
     pub fn position(&self, host: HostId) -> Option<(String, u64)> {
-        self.node(host, |node| (node.log().ids().replid.to_string(), node.log().offset()))
+        self.node(host, |node| (node.log.ids().replid.to_string(), node.log.offset()))
             .filter(|_| self.is_loaded(host))
     }
 
@@ -94,7 +96,7 @@ impl World {
 
     /// The number of keys.
     pub fn keys(&self, host: HostId) -> Option<usize> {
-        self.data(host, |node| node.keyspace().key_count())
+        self.data(host, |node| node.keyspace.key_count())
     }
 
     /// A digest of all keys, including expired ones.
@@ -107,11 +109,7 @@ impl World {
             policy: MemoryPolicy::Lru,
         };
         self.data(host, |node| {
-            digest::of_keyspace(&mut Keys::new(
-                node.keyspace().hold(node.keyspace().all()),
-                0,
-                options,
-            ))
+            digest::of_keyspace(&mut Keys::new(node.keyspace.hold(node.keyspace.all()), 0, options))
         })
     }
 }

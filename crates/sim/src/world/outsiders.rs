@@ -101,7 +101,7 @@ impl World {
     /// Not by CONFIG SET, because the operator could not connect to undo it.
     fn set_maxclients(&mut self, host: HostId, maxclients: u32) {
         self.node(host, |node| {
-            node.set_config(config::Config { maxclients, ..node.settings().config.clone() })
+            node.set_config(config::Config { maxclients, ..node.base.settings().config.clone() })
         });
     }
 

@@ -207,7 +207,7 @@ impl World {
         if matches!(self.machines[host].program, Program::Sentinel | Program::Machine) {
             return;
         }
-        let Some(new) = self.node(host, |node| node.role().transitions()) else { return };
+        let Some(new) = self.node(host, |node| node.ha.role().transitions()) else { return };
         let demotions = |counts: &[(Transition, u64)]| {
             counts
                 .iter()

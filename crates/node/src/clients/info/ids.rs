@@ -3,7 +3,7 @@
 //! Invariant: a public ID names at most one connection, and a claim never takes it from another client.
 
 use super::{ClientInfo, Clients};
-use crate::lock;
+use crate::base::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 

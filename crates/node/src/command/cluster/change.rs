@@ -206,7 +206,7 @@ pub fn reset(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         3 => return Err(CommandError::SYNTAX),
         _ => return Err(super::super::subcommand_error(args, "CLUSTER")),
     };
-    let new = hard.then(|| NodeId::parse(cx.node.host.random_hex(40).as_bytes())).flatten();
+    let new = hard.then(|| NodeId::parse(cx.node.base.host.random_hex(40).as_bytes())).flatten();
     let empty = is_empty(cx);
     order(cx, |machine, now| machine.reset(now, new, empty))
 }

@@ -57,7 +57,7 @@ fn cancel(cx: &NodeCtx<'_, '_>, chosen: impl Fn(&SlotMove) -> bool) -> usize {
         cx.node.end_export(&one.id, CANCELED);
         cx.node.call_cluster(|machine, now| machine.release_slots(now, &one.id));
         if one.state == OFFERED {
-            cx.node.moves.end(&one.id, cx.node.host.now().unix(), Err(CANCELED));
+            cx.node.moves.end(&one.id, cx.node.base.host.now().unix(), Err(CANCELED));
         }
     }
     ended.len()
@@ -92,7 +92,7 @@ pub fn migrateslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     for (slots, target) in orders {
         let (id, slots): (_, SlotSet) = (new_id(cx)?, slots.into_iter().collect());
-        let (now_unix, moves) = (cx.node.host.now().unix(), &cx.node.moves);
+        let (now_unix, moves) = (cx.node.base.host.now().unix(), &cx.node.moves);
         let offered = cx.node.call_cluster(|machine, now| {
             let mut one =
                 SlotMove::new(id, slots.clone(), (machine.myid(), target), false, now_unix);
@@ -116,8 +116,8 @@ pub fn cancelslotmigrations(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
 
 /// CLUSTER GETSLOTMIGRATIONS. Source: valkey.io/commands/cluster-getslotmigrations
 pub fn getslotmigrations(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    cx.node.moves.forget_offers(cx.node.host.now().unix());
-    let (moves, now) = (cx.node.moves.list(None), cx.node.host.now().unix());
+    cx.node.moves.forget_offers(cx.node.base.host.now().unix());
+    let (moves, now) = (cx.node.moves.list(None), cx.node.base.host.now().unix());
     cx.reply.array(moves.len());
     for one in &moves {
         let (slots, updated) = (text_of(&one.slots), one.ended.unwrap_or(now).secs());
@@ -158,7 +158,7 @@ pub fn getslotmigrations(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
 fn import(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let slots = slots_from(args, 3)?;
     let id = new_id(cx)?;
-    let (now_unix, moves) = (cx.node.host.now().unix(), &cx.node.moves);
+    let (now_unix, moves) = (cx.node.base.host.now().unix(), &cx.node.moves);
     let begun = cx.node.call_cluster(|machine, now| {
         let source = machine.begin_import(now, id, &slots)?;
         // Before the driver hears of it.
@@ -172,7 +172,7 @@ fn import(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn new_id(cx: &NodeCtx<'_, '_>) -> std::result::Result<NodeId, CommandError> {
-    let id = NodeId::parse(cx.node.host.random_hex(40).as_bytes());
+    let id = NodeId::parse(cx.node.base.host.random_hex(40).as_bytes());
     id.ok_or(CommandError::new("ERR could not generate a random ID"))
 }
 
@@ -238,7 +238,7 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         return Ok(After::Done);
     }
     if args.len() == 4 && args.is(2, "ring") {
-        if !cx.node.in_sync().is_serving() {
+        if !cx.node.ha.in_sync().is_serving() {
             return Err(crate::exec::NOT_APPOINTED);
         }
         crate::exec::replay::write_place(cx.reply, cx.node.replay.announce_place(cx.node));
@@ -290,7 +290,7 @@ fn copy(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: NodeId, slots: SlotSet) ->
     }
     check_export(cx.node, &target, &slots)?;
     let source = cx.node.call_cluster(|machine, _| machine.myid());
-    let now = cx.node.host.now().unix();
+    let now = cx.node.base.host.now().unix();
     cx.node.moves.add(SlotMove::new(id, slots.clone(), (source, target), false, now));
     cx.node.begin_export(id, slots);
     cx.reply.ok();
@@ -320,12 +320,12 @@ fn hold(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: &NodeId, slots: &SlotSet) 
 }
 
 fn end(cx: &mut NodeCtx<'_, '_>, id: &NodeId, failed: bool) -> Result {
-    let given = cx.node.in_sync().is_on()
+    let given = cx.node.ha.in_sync().is_on()
         || cx.node.moves.list(Some(id)).iter().any(|one| one.state == "given");
     cx.node.end_export(id, "ended by the target");
     cx.node.call_cluster(|machine, now| machine.release_slots(now, id));
     let result = if given && !failed { Ok(()) } else { Err("ended by the target") };
-    cx.node.moves.end(id, cx.node.host.now().unix(), result);
+    cx.node.moves.end(id, cx.node.base.host.now().unix(), result);
     cx.reply.ok();
     Ok(After::Done)
 }

@@ -153,7 +153,7 @@ pub(super) fn listpack(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let bytes = with_entry(cx, args, |entry| {
         listpack_of(entry).ok_or(CommandError::new("ERR Not a listpack encoded object."))
     })?;
-    cx.node.host.log(2, &format!("DEBUG LISTPACK: {}", elements_text(bytes)));
+    cx.node.base.host.log(2, &format!("DEBUG LISTPACK: {}", elements_text(bytes)));
     cx.reply.simple("Listpack structure printed in the log");
     Ok(After::Done)
 }
@@ -165,7 +165,7 @@ pub(super) fn quicklist(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         _ => Err(CommandError::new("ERR Not a quicklist encoded object.")),
     })?;
     for line in lines {
-        cx.node.host.log(2, &format!("DEBUG QUICKLIST: {line}"));
+        cx.node.base.host.log(2, &format!("DEBUG QUICKLIST: {line}"));
     }
     cx.reply.simple("Quicklist structure printed in the log");
     Ok(After::Done)

@@ -29,7 +29,9 @@ impl Undo {
             && let Err(error) =
                 node.set_directives(&words, SetRules { protected_allowed: true, loading: false })
         {
-            node.host.log(3, &format!("A failed CONFIG SET could not be undone: {}", error.text()));
+            node.base
+                .host
+                .log(3, &format!("A failed CONFIG SET could not be undone: {}", error.text()));
         }
     }
 }
@@ -104,9 +106,9 @@ impl Forward {
             },
             None => Message::Close { client, flush: false },
         };
-        node.tell_worker(self.client.worker(), message);
+        node.base.tell_worker(self.client.worker(), message);
         if self.closes {
-            node.tell_worker(self.client.worker(), Message::Close { client, flush: true });
+            node.base.tell_worker(self.client.worker(), Message::Close { client, flush: true });
         }
     }
 
@@ -159,7 +161,7 @@ impl Node {
 
 /// Whether another node makes the changes.
 pub(super) fn is_forwarded(node: &Node) -> bool {
-    node.is_replica() || (node.cluster.is_on() && !shards::is_root(node))
+    node.ha.is_replica() || (node.cluster.is_on() && !shards::is_root(node))
 }
 
 /// A copy of the image to edit, if this node may change it or forward the change.
@@ -170,7 +172,7 @@ pub(super) fn begin(cx: &NodeCtx<'_, '_>) -> Result<Image> {
             "ERR A cluster's users, settings and functions cannot change in a transaction.",
         ));
     }
-    if node.is_replica() && cx.in_exec {
+    if node.ha.is_replica() && cx.in_exec {
         return Err(CommandError::new(
             "READONLY A replica cannot change the group's settings in a transaction.",
         ));
@@ -242,7 +244,7 @@ pub(super) fn forward(
         };
         (root.address, None)
     } else {
-        let (master, introduction) = node.repl().link().introduced_master();
+        let (master, introduction) = node.ha.repl().link().introduced_master();
         (master.unwrap_or_default(), introduction.map(|it| it.node))
     };
     node.data_host().forward_change(Forward {
@@ -306,7 +308,7 @@ pub(crate) fn load_users(
             "ERR The users belong to the cluster: run ACL LOAD on {host}:{port}."
         )));
     }
-    if cx.node.is_replica() {
+    if cx.node.ha.is_replica() {
         return Err(CommandError::new(
             "READONLY The users belong to the group: run ACL LOAD on the master.",
         ));
@@ -334,7 +336,7 @@ pub(crate) fn check_routed_directives(cx: &NodeCtx<'_, '_>, args: &Args<'_>) -> 
 pub(crate) fn change_directives(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let (node, rules, mut image) = (cx.node, set_rules(cx), begin(cx)?);
     let words: Vec<&[u8]> = args.iter().skip(2).collect();
-    let prepared = node.settings().config.prepare_set(&words, rules);
+    let prepared = node.base.settings().config.prepare_set(&words, rules);
     let prepared = prepared.map_err(|error| CommandError::owned(error.to_string()))?;
     let (shared, local): (Vec<_>, Vec<_>) = words.chunks(2).partition(|pair| is_shared(pair[0]));
     let password = local.iter().find(|pair| is_password(pair[0])).map(|pair| pair[1]);

@@ -43,18 +43,18 @@ impl Node {
     /// # Errors
     /// Why the link must be closed.
     pub fn take_master_settings(&self, aux: Option<&[u8]>, tenure: u64) -> Result<(), String> {
-        let Some(greeting) = self.repl().link().take_master_settings() else { return Ok(()) };
+        let Some(greeting) = self.ha.repl().link().take_master_settings() else { return Ok(()) };
         let image = parse(aux.and_then(|aux| aux.strip_prefix(b"\0")).unwrap_or(&greeting))?;
         if self.group_settings.image().is_some_and(|own| *own == image) {
             return Ok(());
         }
-        let _all = self.all_keys();
+        let _all = self.base.all_keys();
         if self.log.tenure() == tenure {
             let old = self.group_settings.image().unwrap_or_default().version();
             self.group_settings.shards().note_replacement(old, image.version());
             self.group_settings.install(self, image, 0)?;
             // It may be in no stream, so this node's own replicas need a new handshake.
-            self.master_input(self.now().mono(), MasterInput::DropReplicas, None);
+            self.ha().master_input(self.base.now().mono(), MasterInput::DropReplicas, None);
         }
         Ok(())
     }
@@ -65,7 +65,7 @@ impl Node {
             return Ok(());
         }
         let image = parse(text)?;
-        let _all = self.all_keys();
+        let _all = self.base.all_keys();
         if self.log.tenure() == tenure && image.stamp > self.group_settings.stamp() {
             self.group_settings.install(self, image, 0)?;
         }

@@ -53,29 +53,29 @@ fn has_data(command: CommandRef, args: &Args<'_>) -> bool {
 impl Node {
     /// Whether this node's users and settings are known to be its group's or its cluster's.
     pub fn has_group_settings(&self) -> bool {
-        let is_current = || self.group_settings.shards().is_current(self.now().mono());
+        let is_current = || self.group_settings.shards().is_current(self.base.now().mono());
         !self.group_settings.is_on()
             || (self.has_shard_settings() && (!self.cluster.is_on() || is_current()))
     }
 
     /// Whether it serves as master, or follows one closely.
     pub fn has_shard_settings(&self) -> bool {
-        let is_sync = self.in_sync().is_on();
-        if self.is_replica() {
-            self.repl().is_link_up()
-                && !self.role().is_cut_off()
-                && !self.group_settings.may_be_stale(self.now().mono())
+        let is_sync = self.ha.in_sync().is_on();
+        if self.ha.is_replica() {
+            self.ha.repl().is_link_up()
+                && !self.ha.role().is_cut_off()
+                && !self.group_settings.may_be_stale(self.base.now().mono())
                 && (!is_sync || self.ha.is_in_touch())
         } else if is_sync {
             self.ha.sync_allows_reads()
         } else {
-            matches!(self.role().writes(), Writes::Serve | Writes::Hold(Hold::Draining))
+            matches!(self.ha.role().writes(), Writes::Serve | Writes::Hold(Hold::Draining))
         }
     }
 
     /// `group-settings-peers`
     fn is_peer(&self, name: &[u8]) -> bool {
-        let config = &self.settings().config;
+        let config = &self.base.settings().config;
         // A machine uses its own login once its group has no other servers.
         if config.masteruser.non_empty().is_some_and(|own| self.access.is_member(own)) {
             return self.access.is_member(name);

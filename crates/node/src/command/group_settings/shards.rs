@@ -48,7 +48,7 @@ pub(super) fn ballot(node: &Node) -> [u64; 2] {
 
 /// The image in force, once its record is in the log. Until there is a root, it gets this shard's own libraries.
 pub fn logged_image(node: &Node) -> Arc<Image> {
-    let _all = node.all_keys();
+    let _all = node.base.all_keys();
     let mut image = node.group_settings.image().unwrap_or_default();
     if image.root.is_none() {
         Arc::make_mut(&mut image).libraries = functions::loaded(node);
@@ -67,9 +67,10 @@ pub fn lacks_functions(node: &Node, image: &Image) -> bool {
 /// # Errors
 /// Why that has to be tried again.
 pub fn adopt(node: &Node, old: Version, image: &Image, founds: bool) -> Result<(), String> {
-    let (_all, settings) = (node.all_keys(), &node.group_settings);
-    let may_log =
-        !node.is_replica() && node.has_shard_settings() && !node.paused(node.now().unix(), true);
+    let (_all, settings) = (node.base.all_keys(), &node.group_settings);
+    let may_log = !node.ha.is_replica()
+        && node.has_shard_settings()
+        && !node.ha.paused(node.base.now().unix(), true);
     if !may_log || settings.image().is_none_or(|own| own.version() != old) {
         return Err("this master is paused, or has changed meanwhile".into());
     }
@@ -87,7 +88,7 @@ pub fn adopt(node: &Node, old: Version, image: &Image, founds: bool) -> Result<(
         append(node, Targets::REPLICAS, &[b"PING", &[MAGIC, &image.to_line()].concat()]);
     } else if image.version() != old {
         // They take a lower stamp only in a handshake.
-        node.master_input(node.now().mono(), MasterInput::DropReplicas, None);
+        node.ha().master_input(node.base.now().mono(), MasterInput::DropReplicas, None);
     }
     functions::load(node, &image)
 }
@@ -97,13 +98,13 @@ pub(super) fn append(node: &Node, targets: Targets, words: &[&[u8]]) {
     if node.records() {
         let mut command = Vec::new();
         resp::encode_command(&mut command, words);
-        crate::storage::backup::mark_time(node, node.now().unix());
+        crate::storage::backup::mark_time(node, node.base.now().unix());
         let end = node.log.append(&AppendRecord::new(&[Part {
             db: None,
             targets,
             ..Part::new(0, &command, 1)
         }]));
-        node.in_sync().stamps().raise_all(end.stream_offset());
+        node.ha.in_sync().stamps().raise_all(end.stream_offset());
         node.wake_streams(usize::MAX);
     }
 }

@@ -102,7 +102,7 @@ fn a_replica_takes_only_newer_images_from_the_stream() {
     lock(&kit.notes).disk_error = None;
     assert_eq!((feed(&mut kit, &revoked), feed(&mut kit, &granted)), (None, None));
     assert!(saved(&kit) == revoked && kit.node.access.find(b"a").is_none());
-    assert_eq!(kit.node.settings().config.timeout, 0, "the configured value is back");
+    assert_eq!(kit.node.base.settings().config.timeout, 0, "the configured value is back");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_later_releases_rules_never_widen_a_user() {
     let mut kit = start(Some(image.clone()), |_| {});
     assert_eq!(kit.line("acl setuser c on"), "+OK");
     assert_eq!(
-        (kit.node.settings().config.port, &saved(&kit).directives),
+        (kit.node.base.settings().config.port, &saved(&kit).directives),
         (6379, &image.directives)
     );
     assert!(kit.line("auth b x").starts_with("-WRONGPASS"));
@@ -160,7 +160,7 @@ fn an_early_login_ends_if_it_was_revoked() {
         feed(&mut kit, &image_after(&["acl deluser x", "config set requirepass new"])),
         None
     );
-    kit.node.repl().set_upstream(kit.worker.now.mono(), replication::Upstream::Up);
+    kit.node.ha.repl().set_upstream(kit.worker.now.mono(), replication::Upstream::Up);
     assert!(kit.line("get k").starts_with("-NOAUTH"));
     assert_eq!((kit.line("auth new"), kit.line("get k")), ("+OK".into(), "$-1".into()));
 }

@@ -1,9 +1,8 @@
 //! MIGRATE with a host that only takes notes; the other server's answers are given by hand.
 
 use crate::exec::connection::{HoldReason, State};
-use crate::exec::key_migration::{Answer, Broken, Delivery, Parcel};
 use crate::testkit::{Kit, readable};
-use crate::{Message, Next, lock};
+use crate::{Answer, Broken, Delivery, Message, Next, Parcel, lock};
 use keyspace::{EventClass, Keys, SetTtl};
 
 fn parcels(kit: &Kit) -> Vec<(Option<u64>, Parcel)> {

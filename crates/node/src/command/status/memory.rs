@@ -35,7 +35,7 @@ pub(crate) fn difference(a: u64, b: u64) -> i64 {
 impl MemoryReport {
     /// Source: redis 7.0 `object.c:getMemoryOverheadData`.
     pub(crate) fn new(node: &Node, walk: &KeyspaceWalk) -> MemoryReport {
-        MemoryReport::of(node, walk, node.host.memory())
+        MemoryReport::of(node, walk, node.base.host.memory())
     }
 
     fn of(node: &Node, walk: &KeyspaceWalk, facts: MemoryFacts) -> MemoryReport {
@@ -82,7 +82,7 @@ impl MemoryReport {
 }
 
 pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
-    let facts = src.node.host.memory();
+    let facts = src.node.base.host.memory();
     let facts = MemoryFacts { used_memory: facts.used_memory.min(src.used_memory), ..facts };
     let report = MemoryReport::of(src.node, &src.walk, facts);
     let facts = &report.facts;
@@ -102,12 +102,12 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
         ("allocator_resident", resident),
     ]);
     with_human(out, "total_system_memory", facts.total_system_memory);
-    if let Some(limit) = src.node.memory.limit().container {
+    if let Some(limit) = crate::lock(&src.node.base.memory_limit).container {
         with_human(out, "container_memory_limit", limit);
     }
     let mut scripts = src.node.scripts.memory();
     for bytes in [&mut scripts.vm_eval, &mut scripts.vm_functions] {
-        *bytes = src.node.host.interpreter_memory(*bytes);
+        *bytes = src.node.base.host.interpreter_memory(*bytes);
     }
     out.integers(&[("used_memory_lua", scripts.vm_eval), ("used_memory_vm_eval", scripts.vm_eval)]);
     out.add("used_memory_lua_human", human_bytes(scripts.vm_eval));
@@ -133,7 +133,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     out.add("mem_fragmentation_ratio", Value::Float(ratio(facts.rss, facts.used_memory), 2));
     out.add("mem_fragmentation_bytes", difference(facts.rss, facts.used_memory));
     let log_bytes = src.node.log.stats().memory_bytes;
-    let pending = src.node.stats.lazyfree_pending.load(Relaxed).max(0) as u64;
+    let pending = src.node.base.stats.lazyfree_pending.load(Relaxed).max(0) as u64;
     out.integers(&[
         ("mem_not_counted_for_evict", src.node.not_counted_for_evict()),
         ("mem_replication_backlog", report.backlog),
@@ -146,7 +146,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     out.add("mem_allocator", facts.allocator_name);
     out.add("active_defrag_running", u64::from(src.node.memory.defrag.effort()));
     out.add("lazyfree_pending_objects", pending);
-    out.add("lazyfreed_objects", src.node.stats.lazyfreed.load(Relaxed));
+    out.add("lazyfreed_objects", src.node.base.stats.lazyfreed.load(Relaxed));
 }
 
 /// Job queues refuse or warn of a server that may evict their keys, so a client gets the policy of its own database.

@@ -9,11 +9,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     let node = src.node;
-    let stats = &node.stats;
+    let stats = &node.base.stats;
     let rates = *lock(&stats.rates);
     // A sentinel has no replicas.
-    let sync =
-        if node.sentinel().is_none() { node.repl().master().stats() } else { Default::default() };
+    let sync = if node.sentinel().is_none() {
+        node.ha.repl().master().stats()
+    } else {
+        Default::default()
+    };
     let listened = |topic| node.pubsub.count(topic) as u64;
     let keyspace = src.walk.stats;
     out.integers(&[
@@ -93,7 +96,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
         ("acl_access_denied_cmd", stats.command_denied.load(Relaxed)),
         ("acl_access_denied_key", stats.key_denied.load(Relaxed)),
         ("acl_access_denied_channel", stats.channel_denied.load(Relaxed)),
-        ("log_lines_dropped", node.host.dropped_log_lines()),
+        ("log_lines_dropped", node.base.host.dropped_log_lines()),
     ]);
 }
 
@@ -143,7 +146,7 @@ impl Stats {
 
 pub(super) fn commandstats(src: &Source<'_>, out: &mut Fields) {
     for command in sorted_commands() {
-        let sums = src.node.stats.command(command.index);
+        let sums = src.node.base.stats.command(command.index);
         if sums.calls + sums.rejected + sums.failed == 0 {
             continue;
         }
@@ -167,7 +170,7 @@ fn sorted_commands() -> Vec<crate::CommandRef> {
 }
 
 pub(super) fn errorstats(src: &Source<'_>, out: &mut Fields) {
-    let errors = lock(&src.node.stats.errors).clone();
+    let errors = lock(&src.node.base.stats.errors).clone();
     for (code, count) in &errors {
         out.add(format!("errorstat_{code}"), Fields::default().with("count", *count));
     }
@@ -175,10 +178,10 @@ pub(super) fn errorstats(src: &Source<'_>, out: &mut Fields) {
 
 pub(super) fn latencystats(src: &Source<'_>, out: &mut Fields) {
     for command in sorted_commands() {
-        if src.node.stats.command(command.index).calls == 0 {
+        if src.node.base.stats.command(command.index).calls == 0 {
             continue;
         }
-        let histogram = src.node.stats.histogram(command.index);
+        let histogram = src.node.base.stats.histogram(command.index);
         let total: u64 = histogram.iter().sum();
         if total == 0 {
             continue;

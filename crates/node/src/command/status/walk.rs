@@ -107,7 +107,7 @@ pub(crate) struct LastSums(Mutex<BTreeMap<usize, StripeSums>>);
 impl Node {
     /// The number of keys a moment ago. It waits for no stripe.
     pub fn recent_key_count(&self) -> u64 {
-        let stripes = lock(&self.stats.last_sums.0);
+        let stripes = lock(&self.key_counts.0);
         stripes.values().flat_map(|stripe| &stripe.dbs).map(|(_, db)| db.keys).sum()
     }
 
@@ -142,18 +142,19 @@ impl Node {
             }
             sums.dbs.push((number, figures));
         }
-        lock(&self.stats.last_sums.0).insert(index, sums);
+        lock(&self.key_counts.0).insert(index, sums);
     }
 
     /// Whether any key or field had a TTL when its stripe was last recorded.
     pub fn had_ttls(&self) -> bool {
-        let all = lock(&self.stats.last_sums.0);
+        let all = lock(&self.key_counts.0);
         all.values().flat_map(|sums| &sums.dbs).any(|(_, db)| db.volatile + db.timed_hashes > 0)
     }
 
     fn runs_long_command(&self) -> bool {
-        let long_ago = 1..self.host.mono_us().saturating_sub(LONG_US);
-        self.stats
+        let long_ago = 1..self.base.host.mono_us().saturating_sub(LONG_US);
+        self.base
+            .stats
             .all
             .load()
             .iter()
@@ -180,7 +181,7 @@ impl KeyspaceWalk {
         }
         let dbs = vec![DbSums::default(); space.databases()];
         let mut walk = KeyspaceWalk { dbs, ..KeyspaceWalk::default() };
-        lock(&node.stats.last_sums.0).values().for_each(|sums| walk.add(sums));
+        lock(&node.key_counts.0).values().for_each(|sums| walk.add(sums));
         walk
     }
 

@@ -34,7 +34,7 @@ pub(crate) fn permitted_pinned(
 }
 
 fn databases(node: &Node) -> usize {
-    node.settings().config.databases as usize
+    node.base.settings().config.databases as usize
 }
 
 /// For a walk or a count: see [`commands::Env::shown_pinned`].

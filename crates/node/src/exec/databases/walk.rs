@@ -72,9 +72,9 @@ pub(crate) fn run(
     ctx: &mut Ctx<'_, '_>,
     args: &Args<'_>,
 ) -> CommandResult {
-    let mark = structures::hash::hash_bytes(node.run_id.as_bytes()) % (1 << MARK_BITS);
+    let mark = structures::hash::hash_bytes(node.base.run_id.as_bytes()) % (1 << MARK_BITS);
     let filter = ctx.keys.begin_walk();
-    let skips_unassigned = !node.settings().config.cluster_require_full_coverage;
+    let skips_unassigned = !node.base.settings().config.cluster_require_full_coverage;
     let mut walk = Walk { ctx, database, filter, mark, skips_unassigned };
     match (command.spec.name, database.slot()) {
         ("keys", Some(slot)) => walk.keys(slot, args.at(1)),
@@ -95,7 +95,7 @@ pub(crate) fn run(
     let filter = walk.filter;
     ctx.keys.end_walk(filter);
     // Without a stripe from the start, keys may have left since the admission.
-    if ctx.keys.held().mask().0 == 0 && node.role().era() != era {
+    if ctx.keys.held().mask().0 == 0 && node.ha.role().era() != era {
         return Err(CommandError::owned(Redirect::TryAgain.to_string()));
     }
     Ok(Effect::None)

@@ -56,7 +56,7 @@ pub(crate) fn admit(
         if node.turns_routers_away() {
             return Some(Admission::Refuse(CommandError::new(NOT_MASTER)));
         } else if matches!(node.ha.access(), Access::Hold | Access::Pause)
-            || node.role().is_paused()
+            || node.ha.role().is_paused()
         {
             return Some(Admission::Refuse(NOT_APPOINTED));
         }
@@ -71,7 +71,7 @@ pub(crate) fn admit(
 
 /// False unless this node serves as a master.
 fn begin_wait(node: &Node, now: MonoMs) -> bool {
-    let is_serving = !node.is_replica() && node.ha.sync_allows_reads();
+    let is_serving = !node.ha.is_replica() && node.ha.sync_allows_reads();
     if is_serving {
         node.replay.routers.serve(now, || Predecessor {
             is_running: node.ha.follows_running_master(),
@@ -95,14 +95,14 @@ pub(crate) fn note_arrival(node: &Node, session: &mut Session) {
 impl Node {
     /// The ID of the router in this process.
     pub fn router_id(&self) -> u64 {
-        let digits = &self.run_id[..self.run_id.len().min(15)];
+        let digits = &self.base.run_id[..self.base.run_id.len().min(15)];
         u64::from_str_radix(digits, 16).unwrap_or_default().max(1)
     }
 
     /// A router has brought all its clients here.
     pub fn note_router_return(&self, id: u64) {
-        if self.replay.routers.report(id, self.now().mono()) {
-            self.tell_workers(|| Message::Resume);
+        if self.replay.routers.report(id, self.base.now().mono()) {
+            self.base.tell_workers(|| Message::Resume);
         }
     }
 
@@ -116,8 +116,8 @@ impl Node {
     #[inline]
     pub fn expire_router_wait(&self, now: MonoMs) {
         if self.replay.routers.expire(now) {
-            self.host.log(2, WAIT_RAN_OUT);
-            self.tell_workers(|| Message::Resume);
+            self.base.host.log(2, WAIT_RAN_OUT);
+            self.base.tell_workers(|| Message::Resume);
         }
     }
 
@@ -130,7 +130,7 @@ impl Node {
 
     /// Slots are about to move from or to this shard. `source` is the record of the routers of the shard that they come from.
     pub fn expect_routers(&self, source: Option<&[u8]>) {
-        let (now, routers) = (self.now().mono(), &self.replay.routers);
+        let (now, routers) = (self.base.now().mono(), &self.replay.routers);
         let rosters =
             [routers.roster(self.router_id(), now), source.map(Roster::decode).unwrap_or_default()];
         if self.shard_group.is_on() && begin_wait(self, now) {

@@ -62,7 +62,7 @@ pub(crate) fn change(
     if !node.shard_group.is_on() || (added.or(removed).is_none() && !args.is(0, "ping")) {
         return Err(CommandError::SYNTAX);
     }
-    if !node.in_sync().is_serving() {
+    if !node.ha.in_sync().is_serving() {
         return Err(crate::exec::NOT_APPOINTED);
     }
     // A denied UNSUBSCRIBE leaves the client subscribed.

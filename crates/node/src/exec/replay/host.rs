@@ -23,7 +23,7 @@ impl Host for Node {
     }
 
     fn ring_bytes(&self) -> usize {
-        self.settings().config.replay_pubsub_backlog as usize
+        self.base.settings().config.replay_pubsub_backlog as usize
     }
 
     fn is_replica(&self) -> bool {
@@ -31,7 +31,7 @@ impl Host for Node {
     }
 
     fn is_sync(&self) -> bool {
-        self.in_sync().is_on()
+        self.ha.in_sync().is_on()
     }
 
     fn is_shard(&self) -> bool {
@@ -43,11 +43,11 @@ impl Host for Node {
     }
 
     fn now(&self) -> stdx::MonoMs {
-        Node::now(self).mono()
+        self.base.now().mono()
     }
 
     fn new_id(&self) -> u64 {
-        u64::from_str_radix(&self.host.random_hex(15), 16).unwrap_or_default().max(1)
+        u64::from_str_radix(&self.base.host.random_hex(15), 16).unwrap_or_default().max(1)
     }
 
     fn is_serving(&self) -> bool {
@@ -55,7 +55,7 @@ impl Host for Node {
     }
 
     fn is_paused(&self) -> bool {
-        self.paused(self.now().unix(), true)
+        self.ha.paused(self.base.now().unix(), true)
     }
 
     fn if_writable(&self, work: impl FnOnce()) {
@@ -84,11 +84,11 @@ impl Host for Node {
     }
 
     fn push(&self, client: &dyn Client, bytes: Vec<u8>) {
-        self.tell_worker(client.worker(), Message::Push { client: client.id(), bytes });
+        self.base.tell_worker(client.worker(), Message::Push { client: client.id(), bytes });
     }
 
     fn close(&self, client: &dyn Client) {
-        self.tell_worker(client.worker(), Message::Close { client: client.id(), flush: true });
+        self.base.tell_worker(client.worker(), Message::Close { client: client.id(), flush: true });
     }
 }
 

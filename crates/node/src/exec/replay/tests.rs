@@ -17,7 +17,7 @@ impl Group {
     /// The master's connection uses the session [`ID`].
     fn new(change: impl FnOnce(&mut config::Config)) -> Group {
         let mut master = Kit::new(change);
-        let cursor = master.node.keep_log().unwrap();
+        let cursor = master.node.base.keep_log().unwrap();
         master.line("hello 2 router");
         assert_eq!(master.line("router open 1000"), format!(":{ID}"));
         Group { master, cursor }
@@ -298,7 +298,7 @@ fn a_session_expires_only_after_its_connection_has_ended() {
     let wait = |kit: &mut Kit| {
         for _ in 0..40 {
             kit.advance(100);
-            kit.node.replay.tend(&kit.node, kit.node.now().mono());
+            kit.node.replay.tend(&kit.node, kit.node.base.now().mono());
         }
         field(kit, "replay_sessions")
     };

@@ -17,7 +17,7 @@ const GAP: CommandError = CommandError::new("GAP The log does not reach back to 
 
 /// Writes the reply to `ROUTER MARK WATCH`: a mark for each key. Like a read, it waits only for the last change of these keys.
 pub(crate) fn mark(cx: &mut NodeCtx<'_, '_>, names: &Args<'_>) -> Result<(), CommandError> {
-    let (node, gate) = (cx.node, cx.node.in_sync());
+    let (node, gate) = (cx.node, cx.node.ha.in_sync());
     if !gate.is_on() {
         cx.reply.ok();
         return Ok(());
@@ -79,7 +79,7 @@ impl<'a> Watched<'a> {
         mut keys: Keys<'_>,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        if !node.in_sync().is_on() || node.replay.has_flaw(Flaw::NoWatch) {
+        if !node.ha.in_sync().is_on() || node.replay.has_flaw(Flaw::NoWatch) {
             return Err(GAP);
         }
         let lineage =

@@ -53,17 +53,17 @@ impl Scripts {
 impl Node {
     /// Whether the cache's changes can be logged now. A stripe is held.
     fn logs_scripts(&self) -> bool {
-        self.expires_while_paused() && self.log.wants_stream() && self.in_sync().is_serving()
+        self.expires_while_paused() && self.log.wants_stream() && self.ha.in_sync().is_serving()
     }
 
     /// The record that gives a replica the cache, if it needs one.
     pub fn copy_of_scripts(&self) -> Option<Vec<u8>> {
-        self.in_sync().is_on().then(|| lock(&self.scripts.cache).copy()).flatten()
+        self.ha.in_sync().is_on().then(|| lock(&self.scripts.cache).copy()).flatten()
     }
 
     /// Applies a record from the master's stream or snapshot.
     pub fn apply_scripts(&self, record: &[u8]) {
-        let (scripts, now) = (&self.scripts, self.now().mono());
+        let (scripts, now) = (&self.scripts, self.base.now().mono());
         scripts.apply(&mut lock(&scripts.cache), record, cache_bytes_max(self), now);
     }
 
@@ -82,7 +82,7 @@ impl Node {
         let changes = Vec::from_iter(ScriptChange::decode(copy).filter(is_news));
         if !changes.is_empty() {
             let record = ScriptChange::encode(changes);
-            scripts.apply(&mut cache, &record, cache_bytes_max(self), self.now().mono());
+            scripts.apply(&mut cache, &record, cache_bytes_max(self), self.base.now().mono());
             if self.logs_scripts() {
                 self.replay.log_scripts(self, &record);
             }
@@ -106,7 +106,7 @@ impl Node {
 #[inline]
 pub(super) fn share(cx: &mut NodeCtx<'_, '_>, script: &Arc<Script>) {
     let node = cx.node;
-    if !node.in_sync().is_on() || script.is_logged.load(Acquire) || !node.logs_scripts() {
+    if !node.ha.in_sync().is_on() || script.is_logged.load(Acquire) || !node.logs_scripts() {
         return;
     }
     let cache = lock(&node.scripts.cache);
@@ -134,7 +134,7 @@ pub(crate) fn flush(cx: &mut NodeCtx<'_, '_>) {
 fn await_members(cx: &mut NodeCtx<'_, '_>) {
     // A direct client may load scripts on a master that cannot commit.
     if cx.node.ha.sync_allows_reads() {
-        cx.worker.needs.copies = cx.worker.needs.copies.max(cx.node.in_sync().for_push());
+        cx.worker.needs.copies = cx.worker.needs.copies.max(cx.node.ha.in_sync().for_push());
     }
 }
 

@@ -103,8 +103,9 @@ impl ScriptHost<'_, '_> {
             ));
         }
         let obey = self.session.caller.is_replay();
-        let stale =
-            node.is_replica() && !node.repl().is_link_up() && !config.replica_serve_stale_data;
+        let stale = node.ha.is_replica()
+            && !node.ha.repl().is_link_up()
+            && !config.replica_serve_stale_data;
         if stale && !obey && !flags.contains(Flags::STALE) {
             return Err(text("ERR Can not execute the command on a stale replica"));
         }
@@ -124,10 +125,10 @@ impl ScriptHost<'_, '_> {
             return Err(text("ERR Write commands are not allowed from read-only scripts."));
         }
         if flags.contains(Flags::WRITE) && !wrote && !obey {
-            if node.is_replica() && config.replica_read_only {
+            if node.ha.is_replica() && config.replica_read_only {
                 return Err(text("READONLY You can't write against a read only replica."));
             }
-            if node.is_replica() {
+            if node.ha.is_replica() {
                 node.ha().note_local_write();
             }
             if let Some(error) = node.refuse_writes(config, Writer::Command) {
@@ -192,7 +193,7 @@ impl Host for ScriptHost<'_, '_> {
         if command.spec.flags.contains(Flags::WRITE) && !self.running.fate.write() {
             // Told to end by somebody who saw that it had not written yet.
             self.over = true;
-            self.node.host.log(2, KILLED);
+            self.node.base.host.log(2, KILLED);
             return Err(Vec::new());
         }
         self.has_effect |= command.spec.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE);
@@ -222,7 +223,7 @@ impl Host for ScriptHost<'_, '_> {
         if self.over {
             return false;
         }
-        if self.running.is_late.load(Ordering::Relaxed) && !self.node.in_sync().is_on() {
+        if self.running.is_late.load(Ordering::Relaxed) && !self.node.ha.in_sync().is_on() {
             self.node.after_pushes(self.worker);
         }
         look_at_clock(self.node, self.running, self.called, self.threshold_us)
@@ -256,7 +257,7 @@ pub(super) fn look_at_clock(
     (name, args): (&str, &Args<'_>),
     threshold_us: u64,
 ) -> bool {
-    if node.host.mono_us().saturating_sub(running.started_us) >= threshold_us
+    if node.base.host.mono_us().saturating_sub(running.started_us) >= threshold_us
         && !running.is_late.load(Ordering::Relaxed)
     {
         running.called.get_or_init(|| (name.to_string(), args.to_owned_args()));
@@ -266,10 +267,10 @@ pub(super) fn look_at_clock(
             threshold_us / 1000,
             if running.is_function { "FUNCTION KILL" } else { "SCRIPT KILL" }
         );
-        node.host.log(3, &line);
+        node.base.host.log(3, &line);
     }
     if running.fate.killed() {
-        node.host.log(2, KILLED);
+        node.base.host.log(2, KILLED);
         return false;
     }
     true
@@ -285,7 +286,8 @@ pub(super) fn may_start(
     caller: Caller,
 ) -> Result<(), CommandError> {
     let config = &worker.settings.config;
-    let stale = node.is_replica() && !node.repl().is_link_up() && !config.replica_serve_stale_data;
+    let stale =
+        node.ha.is_replica() && !node.ha.repl().is_link_up() && !config.replica_serve_stale_data;
     if flags.compat {
         if stale && !caller.is_replay() {
             return Err(CommandError::new(
@@ -305,14 +307,14 @@ pub(super) fn may_start(
         ));
     }
     if !flags.no_writes {
-        if node.is_replica() && config.replica_read_only && !caller.is_replay() {
+        if node.ha.is_replica() && config.replica_read_only && !caller.is_replay() {
             return Err(CommandError::new(
                 "READONLY Can not run script with write flag on readonly replica",
             ));
         }
         if let Some(error) = node
             .refuse_writes(config, Writer::Script)
-            .filter(|_| !caller.is_replay() && !node.is_replica())
+            .filter(|_| !caller.is_replay() && !node.ha.is_replica())
         {
             return Err(error);
         }

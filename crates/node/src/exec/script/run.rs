@@ -186,9 +186,9 @@ fn keep(cx: &mut NodeCtx<'_, '_>, body: &[u8], sha: String, origin: Origin) -> R
 
 /// The cache's part of its share of `maxmemory`: each worker has the scripts once more, compiled.
 pub(super) fn cache_bytes_max(node: &Node) -> u64 {
-    let budget = &node.settings.load().memory;
+    let budget = &node.base.settings.load().memory;
     let share = budget.share().min(if budget.hard > 0 { budget.hard / 10 } else { u64::MAX });
-    (share / (1 + node.workers() as u64)).max(2 << 20)
+    (share / (1 + node.base.workers() as u64)).max(2 << 20)
 }
 
 /// SCRIPT LOAD. Returns the script's SHA1.
@@ -319,7 +319,7 @@ fn run(
     let running = Arc::new(Running {
         is_function: start.script.is_none(),
         called: OnceLock::new(),
-        started_us: cx.node.host.mono_us(),
+        started_us: cx.node.base.host.mono_us(),
         fate: Fate::default(),
         is_late: AtomicBool::new(false),
         from_master: cx.session.caller.is_replay(),

@@ -122,7 +122,7 @@ impl ScriptHost<'_, '_> {
     pub(super) fn keep_changes(&mut self, shared: Shared) {
         self.keys.end_undo();
         for (level, line) in shared.lines {
-            self.node.host.log(level, &line);
+            self.node.base.host.log(level, &line);
         }
         for (command, args, usec, now) in shared.slow {
             self.log_slow(command, &args.as_args(), usec, now);
@@ -143,14 +143,14 @@ impl ScriptHost<'_, '_> {
             lower(&worker.stats.total_commands, counts.calls);
         }
         for (code, count) in shared.errors {
-            self.node.stats.uncount_error(&code, count);
+            self.node.base.stats.uncount_error(&code, count);
         }
         self.node.scripts.again.fetch_add(1, Relaxed);
     }
 
     /// Counts an error.
     pub(super) fn count_error(&mut self, text: &str) {
-        self.node.stats.count_error(text);
+        self.node.base.stats.count_error(text);
         let Some(shared) = &mut self.shared else { return };
         let code = error_code(text);
         match shared.errors.iter_mut().find(|(known, _)| *known == code) {
@@ -178,7 +178,7 @@ impl ScriptHost<'_, '_> {
     ) {
         let mut counts = Counts { calls: 1, failed: u64::from(failed), ..Counts::default() };
         if let Some(Timing { start_us, stands_for }) = timing {
-            let now_us = self.node.host.mono_us();
+            let now_us = self.node.base.host.mono_us();
             let usec = now_us.saturating_sub(start_us);
             counts.usec = usec * stands_for;
             let config = &self.worker.settings.config;
@@ -225,7 +225,7 @@ impl ScriptHost<'_, '_> {
     pub(super) fn log_line(&mut self, level: u8, line: String) {
         let Some(shared) = &mut self.shared else {
             if !self.over {
-                self.node.host.log(level, &line);
+                self.node.base.host.log(level, &line);
             }
             return;
         };

@@ -24,14 +24,14 @@ pub(crate) struct SwitchoverClients {
 impl Node {
     /// Has the workers disconnect all clients but sentinels, each after its next reply.
     pub(crate) fn dismiss_clients(&self) {
-        self.host.log(2, "Closing all client connections: this node is no longer the master.");
+        self.base.host.log(2, "Closing all client connections: this node is no longer the master.");
         lock(&self.switchover.stranded).clear();
-        self.tell_workers(|| Message::ClientsLeave);
+        self.base.tell_workers(|| Message::ClientsLeave);
     }
 
     pub(crate) fn close_stranded(&self) {
         for (worker, client) in std::mem::take(&mut *lock(&self.switchover.stranded)) {
-            self.tell_worker(worker, Message::Close { client, flush: true });
+            self.base.tell_worker(worker, Message::Close { client, flush: true });
         }
     }
 
@@ -45,7 +45,7 @@ impl Node {
     fn notify(&self, write: impl Fn(&ClientInfo, i64, &mut Reply)) {
         let number = self.switchover.notices.fetch_add(1, Ordering::AcqRel) + 1;
         for client in self.notified_clients() {
-            let Some(mailbox) = self.mailboxes.get(client.worker()) else { continue };
+            let Some(mailbox) = self.base.mailboxes.get(client.worker()) else { continue };
             let mut reply = Reply::new(Protocol::Resp3);
             write(&client, number, &mut reply);
             mailbox.send(Message::Push { client: client.id, bytes: reply.into_bytes() });
@@ -77,7 +77,7 @@ impl Node {
     /// count: node-redis keeps its longer time-outs until every beginning has had its end.
     pub(crate) fn tell_moving(&self) {
         self.tell_failed_over();
-        if self.repl().link().master().is_none() {
+        if self.ha.repl().link().master().is_none() {
             return;
         }
         self.notify(|client, number, reply| {
@@ -121,7 +121,7 @@ impl Node {
             let how = redirect.map_or(EndWait::Role, EndWait::Redirect);
             let ended = self.end_wait_holding_all(keys, &blocked, how);
             if ended && !stays {
-                self.tell_worker(
+                self.base.tell_worker(
                     blocked.worker,
                     Message::Close { client: blocked.client, flush: true },
                 );
@@ -135,7 +135,7 @@ impl Node {
             if client.id != except && client.kind() == ClientKind::Normal && !client.is_sentinel() {
                 client.router.interrupt();
                 client.killed.store(true, Ordering::Relaxed);
-                self.tell_worker(
+                self.base.tell_worker(
                     client.worker(),
                     Message::Close { client: client.id, flush: true },
                 );
@@ -146,7 +146,7 @@ impl Node {
     /// Takes a machine's judgement of whether it is isolated. A replica then misses deletions and revoked logins, so it closes its
     /// clients' connections, and they look for another node. [`Node::has_shard_settings`] keeps new clients out.
     pub fn set_cut_off(&self, is_isolated: bool) {
-        if !self.role().set_cut_off(is_isolated) {
+        if !self.ha.role().set_cut_off(is_isolated) {
             return;
         }
         for client in self.clients.all() {

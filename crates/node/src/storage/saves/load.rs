@@ -1,7 +1,9 @@
 //! Loading a data set: who may start, what clients see meanwhile, and its progress.
 
 use super::Persistence;
-use crate::{Node, Now, lock};
+use crate::Node;
+use crate::base::host::Now;
+use crate::base::lock;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{MutexGuard, RwLock};
 use stdx::{MonoMs, UnixMs};

@@ -2,7 +2,8 @@
 //!
 //! Source: redis 7.0 `server.c:serverCron`, `aof.c:aofRewriteLimited`, `db.c:flushAllDataAndResetRDB`.
 
-use crate::{AofState, Node};
+use crate::Node;
+use crate::storage::aof::AofState;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::MonoMs;
 
@@ -43,7 +44,8 @@ impl Schedule {
         if !node.persistence.has_unsaved_flush() || is_busy(node) {
             return false;
         }
-        let (owed, now) = (node.persistence.flushes_owed.load(Relaxed), node.host.now().mono());
+        let (owed, now) =
+            (node.persistence.flushes_owed.load(Relaxed), node.base.host.now().mono());
         let due = self
             .flush_tried
             .is_none_or(|(flush, at)| flush != owed || now.since(at) >= RETRY_SECS * 1000);
@@ -58,7 +60,7 @@ impl Schedule {
         if is_busy(node) || node.aof.is_rewriting() {
             return false;
         }
-        let (saves, now) = (node.persistence.saves(), node.host.now().unix().secs());
+        let (saves, now) = (node.persistence.saves(), node.base.host.now().unix().secs());
         // After the clock was set back, a time in the future must not postpone saves: a failed one stops all writes.
         let secs_since = |then: i64| if then > now { i64::MAX } else { now - then };
         if node.persistence.bgsave_failed() && secs_since(saves.bgsave_started) <= RETRY_SECS as i64
@@ -66,7 +68,7 @@ impl Schedule {
             return false;
         }
         let (dirty, age, settings) =
-            (node.dirty_since_save(), secs_since(saves.last_save), node.settings.load());
+            (node.dirty_since_save(), secs_since(saves.last_save), node.base.settings.load());
         let reached = settings
             .config
             .save
@@ -74,7 +76,7 @@ impl Schedule {
             .find(|point| dirty >= point.changes && age > point.secs as i64);
         let Some(point) = reached else { return saves.scheduled };
         let text = format!("{} changes in {} seconds. Saving...", point.changes, point.secs);
-        node.host.log(NOTICE, &text);
+        node.base.host.log(NOTICE, &text);
         true
     }
 
@@ -88,7 +90,7 @@ impl Schedule {
         if history.scheduled || state == AofState::WaitRewrite {
             return !self.backs_off(node, failures);
         }
-        let config = &node.settings.load().config;
+        let config = &node.base.settings.load().config;
         let (size, base) = node.aof.sizes();
         let growth = (u128::from(size) * 100 / u128::from(base.max(1))).saturating_sub(100);
         if let Some(free) =
@@ -98,7 +100,7 @@ impl Schedule {
         {
             let due = !self.backs_off(node, failures);
             if due {
-                node.host.log(
+                node.base.host.log(
                     NOTICE,
                     &format!(
                         "Starting automatic rewriting of AOF with {} MB of free disk space",
@@ -113,7 +115,8 @@ impl Schedule {
             && (1..=growth).contains(&config.auto_aof_rewrite_percentage.into())
             && !self.backs_off(node, failures);
         if due {
-            node.host
+            node.base
+                .host
                 .log(NOTICE, &format!("Starting automatic rewriting of AOF on {growth}% growth"));
         }
         due
@@ -128,7 +131,7 @@ impl Schedule {
         let cannot_wait =
             |free| node.aof.state() == AofState::WaitRewrite || free > node.aof.sizes().0;
         let urgent = node.aof.error().is_some() || node.aof.free_space().is_some_and(cannot_wait);
-        let now = node.host.now().mono();
+        let now = node.base.host.now().mono();
         if self.backoff_since.is_some() {
             let secs = if urgent { RETRY_SECS } else { self.backoff_minutes * 60 };
             return self.backoff_since.take_if(|since| now.since(*since) >= secs * 1000).is_none();
@@ -140,7 +143,7 @@ impl Schedule {
                 "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in {} minutes",
                 self.backoff_minutes
             );
-            node.host.log(WARNING, &text);
+            node.base.host.log(WARNING, &text);
         }
         true
     }
@@ -184,7 +187,7 @@ mod tests {
         kit.check(&[("config set save \"10 1\"", "+OK"), ("set a 1", "+OK")]);
         for secs in [11, 6] {
             assert_eq!(delay(&mut kit, |node| schedule.bgsave_is_due(node)), Some(secs));
-            let (state, now) = (&kit.node.persistence, kit.node.host.now().unix());
+            let (state, now) = (&kit.node.persistence, kit.node.base.host.now().unix());
             assert!(state.begin_bgsave(now) && !schedule.bgsave_is_due(&kit.node));
             state.end_bgsave(now, 0, Some(false));
         }
@@ -199,7 +202,7 @@ mod tests {
         kit.node.persistence.note_flush(true);
         let later = kit.node.persistence.save_start();
         for (start, secs) in [(earlier, Some(0)), (earlier, Some(5)), (later, None)] {
-            kit.node.persistence.note_saved(start, 0, kit.node.host.now().unix());
+            kit.node.persistence.note_saved(start, 0, kit.node.base.host.now().unix());
             assert_eq!(delay(&mut kit, |node| schedule.flush_save_is_due(node)), secs);
         }
     }
@@ -213,7 +216,7 @@ mod tests {
         kit.node.aof.grow(1 << 20);
         for minutes in [0, 0, 0, 1, 2, 4, 8, 16, 32, 60, 60] {
             assert_eq!(delay(&mut kit, |node| schedule.rewrite_is_due(node)), Some(minutes * 60));
-            kit.node.aof.end_rewrite(kit.node.host.now().unix(), Some(false));
+            kit.node.aof.end_rewrite(kit.node.base.host.now().unix(), Some(false));
         }
         kit.node.set_aof_error(Some("Input/output error".into()));
         assert_eq!(delay(&mut kit, |node| schedule.rewrite_is_due(node)), Some(5));

@@ -71,7 +71,7 @@ pub(super) fn describe(node: &Node, command: &str, error: &str) -> String {
 
 /// An error may cite keys, values and paths. With `hide-user-data-from-log`, it ends before its first quote, digit or symbol.
 pub(super) fn for_log<'a>(node: &Node, error: &'a str) -> &'a str {
-    let hides = node.settings.load().config.hide_user_data_from_log;
+    let hides = node.base.settings.load().config.hide_user_data_from_log;
     let may_be_data = |c: char| hides && !c.is_ascii_alphabetic() && c != ' ';
     error.split(may_be_data).next().unwrap_or_default().trim_end()
 }

@@ -41,7 +41,7 @@ pub(crate) fn slot_bytes(
 impl ImportApplier {
     /// Refuses keys of this size unless they fit. A full cache may evict for them, except in a plain cluster with `group-settings`.
     pub fn check_memory(node: &Node, needed: u64) -> Result<(), String> {
-        let settings = node.shared_settings();
+        let settings = node.base.shared_settings();
         let mut room = u64::try_from(node.free_memory()).unwrap_or(0);
         if settings.memory.data > 0 {
             room = room.min(settings.memory.data.saturating_sub(node.counted_memory()));
@@ -57,7 +57,7 @@ impl ImportApplier {
                 (!rule.volatile || entry.stamp().is_some()) && rule.has_database(db)
             };
             let own = (0..SLOTS).filter(|slot| !node.moves.is_importing(*slot)).collect();
-            let mut keys = node.keys_of(node.keyspace.hold(StripeMask::default()));
+            let mut keys = node.base.keys_of(node.keyspace.hold(StripeMask::default()));
             // Both sizes are estimates, and a failure after the evictions would be the worst outcome.
             room = room.max((room + slot_bytes(&mut keys, &own, may_go)) / 10 * 9);
         }

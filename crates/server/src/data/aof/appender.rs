@@ -140,7 +140,7 @@ impl Appender {
     pub fn use_pause(&mut self) {
         // A sync that fails here must have been for nothing else.
         let Some(part) = self.part.as_mut().filter(|_| self.unsynced.is_none()) else { return };
-        self.node.aof().set_busy_since(self.node.role().awake_at().0);
+        self.node.aof().set_busy_since(self.node.ha.role().awake_at().0);
         part.add_space();
         self.node.aof().set_busy_since(0);
     }
@@ -184,14 +184,14 @@ impl Appender {
         let spare = std::mem::take(&mut self.spare);
         let notes = std::mem::take(&mut self.must_tell) || self.wants_notes();
         let bare = self.node.file_lag() == 0;
-        self.node.log().take_file(&mut batch, spare, notes);
+        self.node.log.take_file(&mut batch, spare, notes);
         let FileBatch { mut pieces, end, stream_offset, history, verbatim, cut } = batch;
         self.differs |= !verbatim;
         if !pieces.is_empty() {
             // After commands the question of a WAIT is likely, by which replicas would be ahead of the file.
             self.told_bare = bare.then(Instant::now);
         }
-        let seen = history.map_or_else(|| self.node.log().offset(), |history| history.offset);
+        let seen = history.map_or_else(|| self.node.log.offset(), |history| history.offset);
         self.node.aof().note_drained(seen);
         if let Some(FileCut { pieces_before, end, stream_offset, is_whole }) = cut {
             let rest = pieces.split_off(pieces_before.min(pieces.len()));
@@ -215,9 +215,9 @@ impl Appender {
     /// Whether to write a batch that has no command. Under `always` it costs an fsync, which the next write would have to wait for.
     /// In sync mode that is needed only for a backup, or before the backlog loses the place at which the file ends.
     fn wants_notes(&self) -> bool {
-        let (config, log) = (&self.node.settings().config, self.node.log());
+        let (config, log) = (&self.node.base.settings().config, &self.node.log);
         let is_costly = config.appendfsync == AppendFsync::Always
-            && self.node.in_sync().is_on()
+            && self.node.ha.in_sync().is_on()
             && !log.expects_backup();
         let is_near = |told: HistoryMark| {
             told.replid == log.ids().replid
@@ -248,7 +248,7 @@ impl Appender {
         let mut wrote = false;
         while let Some(Step::Write { .. }) = self.steps.front() {
             // A disk that hangs keeps its writer in here, under `always` with everybody whose reply waits for a sync.
-            self.node.aof().set_busy_since(self.node.role().awake_at().0);
+            self.node.aof().set_busy_since(self.node.ha.role().awake_at().0);
             let done = self.write_front();
             self.node.aof().set_busy_since(0);
             if let Err(error) = done {
@@ -264,7 +264,7 @@ impl Appender {
 
     /// Writes the first step; under `always` it is on disk then.
     fn write_front(&mut self) -> std::io::Result<()> {
-        let when = match self.node.settings().config.appendfsync {
+        let when = match self.node.base.settings().config.appendfsync {
             AppendFsync::Always if !may_not_sync(&self.node) => Synced::AtOnce,
             AppendFsync::No => Synced::Never,
             _ => Synced::Soon,
@@ -279,14 +279,14 @@ impl Appender {
         };
         let Some(part) = &mut self.part else {
             // The first rewrite has failed, or the file is given up. The next rewrite will have this in its base.
-            self.node.commit().set_written(end, false);
+            self.node.ha.commit().set_written(end, false);
             return Ok(());
         };
         let delay = self.node.aof().write_delay_us();
         if delay > 0 {
             os::thread::sleep(Duration::from_micros(delay));
         }
-        let began_us = self.node.host().mono_us();
+        let began_us = self.node.base.host.mono_us();
         part.make_ready(when)?;
         let before = part.bytes();
         let append = || part.append(batch, &stamp, when);
@@ -318,7 +318,7 @@ impl Appender {
         {
             self.spare = bytes;
         }
-        self.node.commit().set_written(end, !syncs);
+        self.node.ha.commit().set_written(end, !syncs);
         self.node.aof().grow(len - before);
         Ok(())
     }
@@ -359,7 +359,7 @@ impl Appender {
         if let Some(part) = &mut self.part {
             part.note_synced(upto.len);
         }
-        let commits = self.node.settings().config.appendfsync == AppendFsync::Always;
+        let commits = self.node.base.settings().config.appendfsync == AppendFsync::Always;
         self.node.note_fsynced(upto.position, upto.stream_offset, commits);
         self.node.open_gate();
     }
@@ -391,10 +391,10 @@ impl Appender {
     }
 
     fn time_stamp(&mut self) -> Option<Vec<u8>> {
-        if !self.node.settings().config.aof_timestamp_enabled {
+        if !self.node.base.settings().config.aof_timestamp_enabled {
             return None;
         }
-        let now = self.node.now().unix().secs();
+        let now = self.node.base.now().unix().secs();
         (now != self.stamped).then(|| {
             self.stamped = now;
             format!("#TS:{now}\r\n").into_bytes()
@@ -406,7 +406,7 @@ impl Appender {
         self.stamped = 0;
         if self.node.set_aof_error(Some(sys::reason(error))) {
             // Those who only read need not wait for this.
-            self.node.wake_gated_workers();
+            self.node.base.wake_gated_workers();
             crate::log::write(
                 WARNING,
                 &format!(
@@ -426,16 +426,16 @@ impl Appender {
 
     /// The file is turned off: what is left is forgotten.
     pub fn put_away(&mut self) {
-        self.node.log().close_file();
+        self.node.log.close_file();
         self.close_off();
         *self = Appender::new(Arc::clone(&self.node));
         self.node.set_aof_error(None);
-        self.node.commit().set_written(self.node.log().file_position(), false);
+        self.node.ha.commit().set_written(self.node.log.file_position(), false);
     }
 }
 
 /// `no-appendfsync-on-rewrite`, while a save or a rewrite runs.
 pub fn may_not_sync(node: &Node) -> bool {
-    node.settings().config.no_appendfsync_on_rewrite
+    node.base.settings().config.no_appendfsync_on_rewrite
         && (node.aof().is_rewriting() || node.persistence().bgsave_running())
 }

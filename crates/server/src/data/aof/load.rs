@@ -74,12 +74,12 @@ fn load_parts(
     manifest: &Manifest,
 ) -> Result<Option<Place>, Stop> {
     let total = files.size(manifest)?;
-    node.persistence().note_load_size(node.now().unix(), total);
+    node.persistence().note_load_size(node.base.now().unix(), total);
     let begun = Instant::now();
     let last = manifest.files().last();
-    let backlog = node.log().stats().size as usize;
+    let backlog = node.log.stats().size as usize;
     let (mut done, mut tail) = (0, Tail::new(backlog));
-    tail.has_backup = node.log().expects_backup();
+    tail.has_backup = node.log.expects_backup();
     let (has_skipped, follows_redis) = (Cell::new(false), Cell::new(false));
     for (index, info) in manifest.files().enumerate() {
         let started = Instant::now();
@@ -113,7 +113,7 @@ fn load_parts(
         NOTICE,
         &format!("DB loaded from append only file: {:.3} seconds", begun.elapsed().as_secs_f64()),
     );
-    node.keyspace().log_origin().set(follows_redis.get());
+    node.keyspace.log_origin().set(follows_redis.get());
     // Data that lacks a write matches no replication offset.
     Ok(tail.into_place().filter(|_| !has_skipped.get()))
 }
@@ -187,7 +187,7 @@ impl Part<'_> {
 
     /// Whether what a power failure has left at its end is cut off unasked.
     fn may_be_cut(&self) -> bool {
-        self.is_last && self.node.settings().config.aof_load_truncated
+        self.is_last && self.node.base.settings().config.aof_load_truncated
     }
 
     fn cut_at(&self, len: u64) -> std::io::Result<()> {
@@ -265,14 +265,14 @@ impl Part<'_> {
             let (before, has_seals) = (reader.offset(), reader.has_seals());
             if count.is_multiple_of(1024) {
                 node.persistence().note_loaded_bytes(self.done + before);
-                worker.now = node.now();
+                worker.now = node.base.now();
             }
             count += 1;
             tail.review_bound(|held| node.backlog_extension_max(held));
             match reader.next_event() {
                 Ok(AofEvent::Command(args)) => {
                     let start = multi.map_or(before, |(at, _)| at);
-                    node.keyspace().log_origin().set(self.follows_redis.get() || !has_seals);
+                    node.keyspace.log_origin().set(self.follows_redis.get() || !has_seals);
                     match self.apply(&mut applier, worker, &args, start, has_seals) {
                         Ok(failure) => unverified.extend(failure),
                         Err(why) => {
@@ -349,7 +349,7 @@ impl Part<'_> {
         offset: u64,
         has_seals: bool,
     ) -> Result<Option<String>, String> {
-        let databases = self.node.keyspace().databases() as u64;
+        let databases = self.node.keyspace.databases() as u64;
         let selects = args.get(1).filter(|_| args.is(0, "select")).and_then(stdx::parse_u64);
         // Redis goes on, and writes into the database that was selected before.
         if let Some(db) = selects.filter(|db| *db >= databases) {
@@ -386,7 +386,7 @@ impl Part<'_> {
 
     /// Gives up a write that another server made, if the configuration allows that.
     fn skip(&self, why: &str) -> Result<(), String> {
-        if !self.node.settings().config.aof_load_unsupported {
+        if !self.node.base.settings().config.aof_load_unsupported {
             return Err(format!(
                 "{why}. Rewrite the AOF (BGREWRITEAOF) on the server that wrote it, or set `aof-load-unsupported yes` to skip such commands and lose their writes."
             ));
@@ -445,7 +445,7 @@ impl Part<'_> {
             crate::log::write(WARNING, &lost);
             return Err("Fatal error: the truncated file is not the last file".into());
         }
-        if !self.node.settings().config.aof_load_truncated {
+        if !self.node.base.settings().config.aof_load_truncated {
             crate::log::write(WARNING, &lost);
             return Err(format!(
                 "Unexpected end of file reading the append only file {name}. You can: 1) Make a backup of your AOF file, then use ./redis-check-aof --fix <filename.manifest>. 2) Alternatively you can set the 'aof-load-truncated' configuration option to yes and restart the server."

@@ -118,7 +118,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Sentinels hear of a disk that has kept a writer for two seconds. (Redis answers nobody then.)
 fn watch_writer(node: &Node) {
-    let Some(hangs) = node.aof().detect_hang(node.now().mono(), STALL.as_millis() as u64) else {
+    let Some(hangs) = node.aof().detect_hang(node.base.now().mono(), STALL.as_millis() as u64)
+    else {
         return;
     };
     let text = if hangs {
@@ -192,7 +193,7 @@ impl AofControl {
     pub fn turn_off(&self, node: &Node) {
         let _syncing = lock(&self.syncing);
         self.call_off();
-        node.log().end_file();
+        node.log.end_file();
         node.set_aof_state(AofState::Off);
     }
 
@@ -231,9 +232,9 @@ impl AofControl {
     /// Redis ends the process at the first write that fails, unless `replica-ignore-disk-write-errors`
     /// (7.0 `server.c:processCommand`). Who has a full disk would lose the copy in memory, too.
     fn bound_replica(&self, node: &Node) {
-        let pending = if node.is_replica() { node.log().file_pending_bytes() as u64 } else { 0 };
+        let pending = if node.ha.is_replica() { node.log.file_pending_bytes() as u64 } else { 0 };
         let allowed = node.allowance(node::Buffer::Replica, pending);
-        let max = match node.settings().config.replica_aof_memory_max {
+        let max = match node.base.settings().config.replica_aof_memory_max {
             0 => allowed,
             configured => configured.min(allowed),
         };
@@ -241,9 +242,9 @@ impl AofControl {
             return;
         }
         // Nobody is promoted while a stripe is held: the writes of a master are never dropped.
-        let held = node.keyspace().hold(keyspace::StripeMask::of(0));
+        let held = node.keyspace.hold(keyspace::StripeMask::of(0));
         let mut syncing = lock(&self.syncing);
-        if !node.is_replica() || node.aof().state() == AofState::Off {
+        if !node.ha.is_replica() || node.aof().state() == AofState::Off {
             return;
         }
         self.call_off();
@@ -295,7 +296,7 @@ impl AofControl {
                 if at_cut {
                     self.wake();
                 }
-                return node.wake_gated_workers();
+                return node.base.wake_gated_workers();
             }
             std::hint::spin_loop();
         }
@@ -316,7 +317,7 @@ impl AofControl {
     /// Under `everysec`, a disk that has not answered for two seconds makes those who write wait
     /// until it does. Call it from time to time.
     pub fn watch(&self, node: &Node) {
-        if node.aof().is_parked_before(node.log().offset()) {
+        if node.aof().is_parked_before(node.log.offset()) {
             // Keepalives wake nobody, but the file has to tell of them.
             self.wake();
         }
@@ -327,7 +328,7 @@ impl AofControl {
         watch_writer(node);
         let syncing = lock(&self.syncing);
         let late = syncing.since.is_some_and(|since| since.elapsed() > STALL);
-        let config = &node.settings().config;
+        let config = &node.base.settings().config;
         if late && !node.aof().is_stalled() && config.appendfsync == config::AppendFsync::Everysec {
             crate::log::write(
                 crate::log::NOTICE,

@@ -19,7 +19,7 @@ const REWRITING: &str = "ERR Background append only file rewriting already in pr
 
 /// An AOF that nobody has asked for never keeps the server from stopping: the RDB is saved as if there were none.
 pub fn is_implied(node: &Node) -> bool {
-    node.settings().config.aof_choice == config::AofChoice::Implied
+    node.base.settings().config.aof_choice == config::AofChoice::Implied
 }
 
 impl Tools {
@@ -30,10 +30,10 @@ impl Tools {
         }
         let (node, digest) = (&self.shared().node, Digest::of(temp)?);
         // A listed RDB with its own name would make that other server's AOF pass for this one's.
-        if self.shares_dir.load(Relaxed) && !may_be_anothers(&node.settings().config) {
+        if self.shares_dir.load(Relaxed) && !may_be_anothers(&node.base.settings().config) {
             // Without the line, the other server may refuse its next start, and says why.
             let _ = covers::write_other(
-                &Files::new(&node.settings().config),
+                &Files::new(&node.base.settings().config),
                 Listed { digest, base_seq: 0 },
             );
         }
@@ -60,7 +60,7 @@ impl Tools {
             return Ok("Background append only file rewriting scheduled");
         }
         // Source: redis 7.0 `aof.c:rewriteAppendOnlyFileBackground`.
-        let files = Files::new(&node.settings().config);
+        let files = Files::new(&node.base.settings().config);
         let tried = match node.aof().state() {
             AofState::Off => files.make_dir(),
             _ => files.try_new_part(),
@@ -84,7 +84,7 @@ impl Tools {
     fn start_rewrite_holding(&self, _switch: &MutexGuard<'_, Option<bool>>) -> bool {
         let node = &self.shared().node;
         let aof = node.aof();
-        if !aof.begin_rewrite(node.now().unix()) {
+        if !aof.begin_rewrite(node.base.now().unix()) {
             return false;
         }
         crate::log::routine(
@@ -184,7 +184,7 @@ impl Tools {
     pub fn restart_aof(&self) {
         let node = &self.shared().node;
         let switch = lock(&self.aof.switch);
-        let is_wanted = switch.unwrap_or_else(|| node.settings().config.appendonly);
+        let is_wanted = switch.unwrap_or_else(|| node.base.settings().config.appendonly);
         if !is_wanted || node.aof().state() != AofState::Off {
             return;
         }

@@ -106,16 +106,17 @@ impl Drop for InHand<'_> {
         self.appender = None;
         note_busy(self.node, true);
         // Under `always` most replies wait for a sync: nobody is woken for nothing.
-        if self.node.aof().is_written_by_workers() || self.node.commit().committed() != self.open_to
+        if self.node.aof().is_written_by_workers()
+            || self.node.ha.commit().committed() != self.open_to
         {
-            self.node.wake_gated_workers();
+            self.node.base.wake_gated_workers();
         }
     }
 }
 
 /// Whether the thread may hang on the disk from now on. Writes and the fsync of `everysec` are watched by themselves.
 fn note_busy(node: &Node, is_busy: bool) {
-    node.aof().set_thread_busy_since(if is_busy { node.role().awake_at().0 } else { 0 });
+    node.aof().set_thread_busy_since(if is_busy { node.ha.role().awake_at().0 } else { 0 });
 }
 
 impl Writer {
@@ -143,7 +144,7 @@ impl Writer {
     fn appender(&self) -> InHand<'_> {
         note_busy(&self.node, false);
         let appender = Some(AofControl::appender(&self.appender));
-        InHand { appender, node: &self.node, open_to: self.node.commit().committed() }
+        InHand { appender, node: &self.node, open_to: self.node.ha.commit().committed() }
     }
 
     /// Goes on with the last incremental file, or begins one. Before anything else runs. `loaded` is `None` if the data did not
@@ -170,7 +171,7 @@ impl Writer {
         let link = loaded.as_ref().map_or(Some(Link::at(random_seed())), |chain| chain.last);
         self.cut = link.map_or(0, |link| link.cut);
         if loaded.is_none() {
-            let rdb = self.node.settings().config.aof_use_rdb_preamble;
+            let rdb = self.node.base.settings().config.aof_use_rdb_preamble;
             let base = self.manifest.replace_base(&self.files.filename, rdb, 0);
             let name = String::from_utf8_lossy(&base.name).into_owned();
             crate::log::routine(
@@ -228,7 +229,7 @@ impl Writer {
         // Source: redis 7.0 `aof.c:loadAppendOnlyFiles`.
         let base = Manifest { base: self.manifest.base.clone(), ..Manifest::default() };
         self.node.aof().set_sizes(size, self.files.size(&base)?);
-        self.node.log().open_file();
+        self.node.log.open_file();
         self.node.set_aof_state(AofState::On);
         self.node.set_file_gate();
         // The new replication ID precedes every write, so that the next start sees where it began.
@@ -268,8 +269,8 @@ impl Writer {
                 let wait = if unsynced { until_sync } else { IDLE };
                 self.sleep(wait.max(COLLECT), true);
             } else if self.policy() != AppendFsync::Always
-                && self.node.is_replica()
-                && self.node.in_sync().is_on()
+                && self.node.ha.is_replica()
+                && self.node.ha.in_sync().is_on()
                 && !is_large
             {
                 // A promotion or shutdown ends the sleep with a task. WAITAOF waits for the next fsync, which stays on time.
@@ -305,7 +306,7 @@ impl Writer {
     }
 
     fn policy(&self) -> AppendFsync {
-        self.node.settings().config.appendfsync
+        self.node.base.settings().config.appendfsync
     }
 
     fn act(&mut self, task: AofTask) {
@@ -650,12 +651,12 @@ impl Writer {
         self.turn();
         // What fails is told by the next turns, and leaves the file in doubt.
         let _ = self.sync();
-        self.node.resume_held();
+        self.node.base.resume_held();
     }
 
     /// What stays is tried again after the next rewrite.
     fn collect_garbage(&mut self) {
-        if self.node.settings().config.aof_disable_auto_gc {
+        if self.node.base.settings().config.aof_disable_auto_gc {
             return;
         }
         // DEBUG LOADAOF may be reading them. It is not waited for: it may wait for somebody who waits for this thread.
@@ -680,7 +681,7 @@ impl Writer {
 
     fn rewrite_ended(&mut self, succeeded: Option<bool>) {
         let aof = self.node.aof();
-        aof.end_rewrite(self.node.now().unix(), succeeded);
+        aof.end_rewrite(self.node.base.now().unix(), succeeded);
         // Its file stays: by now another part may have the name, and whoever takes the name clears it.
         self.ahead = None;
         if self.appender().is_doubtful() {

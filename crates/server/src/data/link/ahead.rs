@@ -34,7 +34,7 @@ struct Limits {
 impl Limits {
     /// As the configuration and the free memory allow, while `held` bytes wait in memory.
     fn of(node: &Node, held: u64) -> Limits {
-        let settings = node.settings();
+        let settings = node.base.settings();
         let files = settings.config.replica_sync_spill_max;
         let configured = match settings.config.client_output_buffer_limit.replica.hard_bytes {
             0 => u64::MAX,
@@ -179,7 +179,7 @@ impl LinkDriver {
         connection.read_ahead(&mut self.buffer, &self.worker, node);
         let (link, waiting) = (connection.link, connection.waiting_bytes());
         let input = ReplicaInput::ReadAhead { link, waiting };
-        node.repl().link().handle_input(self.worker.now.mono(), input);
+        node.ha.repl().link().handle_input(self.worker.now.mono(), input);
         if waiting == 0 {
             // If the connection has ended meanwhile, that is found again.
             (connection.ahead, connection.readable) = (None, true);

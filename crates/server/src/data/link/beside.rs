@@ -115,7 +115,7 @@ impl LinkDriver {
     /// Reads what the master writes while the data come.
     pub(super) fn read_beside(&mut self, node: &Node) {
         let Some(beside) = &mut self.beside else { return };
-        if !node.repl().link().is_syncing(beside.connection.link) {
+        if !node.ha.repl().link().is_syncing(beside.connection.link) {
             // A small data set is there before the connection is.
             return self.drop_beside();
         }

@@ -23,7 +23,7 @@ impl FaultFile {
     /// Reads the file at startup and passes its fault to the link.
     pub fn restore(node: &Node) -> FaultFile {
         let path =
-            node.settings().config.dbfilename.as_path().with_added_extension("replica-fault");
+            node.base.settings().config.dbfilename.as_path().with_added_extension("replica-fault");
         let stored = fs::exists(&path).unwrap_or(false).then(|| {
             let text = fs::read(&path).unwrap_or_default();
             match String::from_utf8_lossy(&text).trim() {
@@ -34,14 +34,14 @@ impl FaultFile {
         if let Some(reason) = &stored {
             let text = format!("Replication had stopped before this restart: {reason}");
             crate::log::write(WARNING, &text);
-            node.repl().link().restore_fault(reason);
+            node.ha.repl().link().restore_fault(reason);
         }
         FaultFile { path, stored, is_failing: false }
     }
 
     /// Writes or removes the file if the fault has changed. The next call repeats a failed update.
     pub fn update(&mut self, node: &Node) {
-        let fault = node.repl().link().fault();
+        let fault = node.ha.repl().link().fault();
         if fault == self.stored && !self.is_failing {
             return;
         }

@@ -52,14 +52,14 @@ impl LinkDriver {
             return;
         }
         self.lookout.silent_since = now;
-        let host = node.repl().link().master().map(|(host, _)| host);
+        let host = node.ha.repl().link().master().map(|(host, _)| host);
         let name = host.filter(|host| host.parse::<IpAddr>().is_err());
         let Some((name, old)) =
             name.zip(connection.stream.tcp().and_then(|tcp| tcp.peer_addr().ok()))
         else {
             return;
         };
-        let source = node.settings().config.bind_source_addr.to_str().parse().ok();
+        let source = node.base.settings().config.bind_source_addr.to_str().parse().ok();
         let (link, helper, waker) = (connection.link, self.helper.clone(), Arc::clone(&self.waker));
         let spawned = runtime::spawn("connect", move || {
             // The driver lives as long as the process.

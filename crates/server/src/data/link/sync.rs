@@ -113,16 +113,16 @@ impl LinkDriver {
         length: Option<u64>,
         same_history: bool,
     ) {
-        let kept = node.repl().link().keeps_data();
+        let kept = node.ha.repl().link().keeps_data();
         let cause = why_set_aside(node, &self.tools, same_history);
         // Diverged data is set aside only if the disk allows that, so a diskless load stays one.
         let needs_file = cause.is_some_and(|cause| !matches!(cause, Cause::Diverged(..)));
-        let has_disk_failed = node.repl().link().has_disk_failed();
-        let beside = match node.settings().config.repl_diskless_load {
+        let has_disk_failed = node.ha.repl().link().has_disk_failed();
+        let beside = match node.base.settings().config.repl_diskless_load {
             // It may have to wait for long, and the node has to answer meanwhile.
             _ if kept || needs_file => None,
             ReplDisklessLoad::Swapdb if node.has_memory_for_second_copy() => Some(true),
-            ReplDisklessLoad::OnEmptyDb if node.keyspace().key_count() == 0 => Some(false),
+            ReplDisklessLoad::OnEmptyDb if node.keyspace.key_count() == 0 => Some(false),
             _ if has_disk_failed && !may_have_data(node) => Some(false),
             _ => None,
         };
@@ -159,8 +159,11 @@ impl LinkDriver {
     }
 
     fn begin_file(&mut self, node: &Node, link: LinkId, cause: Option<Cause>) {
-        let path =
-            PathBuf::from(format!("temp-{}.{}.rdb", node.now().unix().secs(), os::process::id()));
+        let path = PathBuf::from(format!(
+            "temp-{}.{}.rdb",
+            node.base.now().unix().secs(),
+            os::process::id()
+        ));
         *self.tools.received.lock().unwrap_or_else(PoisonError::into_inner) = Some(path.clone());
         match crate::data::cache::stream_of(node).create(&path) {
             Ok(file) => {
@@ -201,7 +204,10 @@ impl LinkDriver {
     }
 
     fn note_disk_failed(&self, node: &Node, link: LinkId) {
-        node.repl().link().handle_input(self.worker.now.mono(), ReplicaInput::DiskFailed { link });
+        node.ha
+            .repl()
+            .link()
+            .handle_input(self.worker.now.mono(), ReplicaInput::DiskFailed { link });
     }
 
     /// Nothing more comes on this link, and what came is not wanted.
@@ -235,15 +241,15 @@ impl LinkDriver {
 
     fn tell_inspected(&mut self, node: &Node, incoming_empty: bool) {
         let Some(link) = self.incoming.as_ref().map(Incoming::link) else { return };
-        let own_keys = node.keyspace().key_count() as u64;
+        let own_keys = node.keyspace.key_count() as u64;
         let now = self.worker.now.mono();
-        let guard = match node.role().ask(|role| role.guards_data(now)) {
+        let guard = match node.ha.role().ask(|role| role.guards_data(now)) {
             Some(true) => Guard::On,
             Some(false) => Guard::Off,
             None => Guard::Unknown,
         };
         let input = ReplicaInput::Inspected { link, incoming_empty, own_keys, guard };
-        node.repl().link().handle_input(now, input);
+        node.ha.repl().link().handle_input(now, input);
     }
 
     /// Everything is here, and is to become this node's data.
@@ -311,8 +317,8 @@ impl LinkDriver {
         tables: Vec<DbStripe>,
     ) -> Result<(), String> {
         // No function runs under all stripes.
-        let mut held = node.keyspace().hold(node.keyspace().all());
-        let is_wanted = node.repl().link().link() == link;
+        let mut held = node.keyspace.hold(node.keyspace.all());
+        let is_wanted = node.ha.repl().link().link() == link;
         let restored = match is_wanted {
             true => node.restore_functions(&report.functions, RestorePolicy::Flush, false).map_err(
                 |why| {
@@ -343,7 +349,7 @@ impl LinkDriver {
 
     /// From here on the node's own data are no master's any more. False if they are kept: REPLICAOF has ended the link.
     fn give_up_own_data(&mut self, node: &Node, link: LinkId) -> bool {
-        if !node.repl().link().begin_load(self.worker.now.mono(), link) {
+        if !node.ha.repl().link().begin_load(self.worker.now.mono(), link) {
             return false;
         }
         node.persistence().note_replaced();
@@ -368,7 +374,7 @@ impl LinkDriver {
         let takes_over = matches!(self.incoming, Some(Incoming::Memory { .. }));
         if self.loads.running == 0 && !takes_over {
             node.persistence().end_loading();
-            node.tell_workers(|| node::Message::Resume);
+            node.base.tell_workers(|| node::Message::Resume);
         }
     }
 
@@ -441,7 +447,7 @@ impl LinkDriver {
         self.note_load_ended(node);
         self.go_on_beside(node, link);
         let input = ReplicaInput::LoadFinished { link, stream_db };
-        node.repl().link().handle_input(self.worker.now.mono(), input);
+        node.ha.repl().link().handle_input(self.worker.now.mono(), input);
         self.begin_aof_again(node, true);
     }
 
@@ -449,14 +455,15 @@ impl LinkDriver {
         let text = format!("Failed trying to load the MASTER synchronization DB: {reason}");
         crate::log::write(WARNING, &text);
         let input = ReplicaInput::RdbRejected { link, reason };
-        node.repl().link().handle_input(self.worker.now.mono(), input);
+        node.ha.repl().link().handle_input(self.worker.now.mono(), input);
         self.fault_file.update(node);
     }
 
     /// The append-only file that was stopped for a load goes on once the node has data, or is a master. After a load that
     /// failed it is all that is left of the old data. Source: redis 7.0 `replication.c:restartAOFAfterSYNC`.
     pub(super) fn begin_aof_again(&mut self, node: &Node, has_data: bool) {
-        let is_promoted = self.loads.stopped_aof && self.loads.running == 0 && !node.is_replica();
+        let is_promoted =
+            self.loads.stopped_aof && self.loads.running == 0 && !node.ha.is_replica();
         if self.incoming.is_some() || !(has_data || is_promoted) {
             return;
         }
@@ -472,7 +479,7 @@ fn discard(node: &Node, tables: Vec<DbStripe>) {
 
 /// Loads into tables of their own.
 fn load_beside(node: &Node, pipe: Pipe) -> Result<LoadedData, String> {
-    let keyspace = node.keyspace().empty_twin();
+    let keyspace = node.keyspace.empty_twin();
     let how = LoadHow { beside: Some(&keyspace), ..LoadHow::FROM_MASTER };
     let result =
         load::load(node, pipe, how).and_then(|report| report.selected_db(node).map(|_| report));
@@ -491,7 +498,8 @@ fn replace_data(
     node: &Node,
     load: impl FnOnce(&Node) -> Result<LoadReport, String>,
 ) -> Result<LoadedData, String> {
-    let lazily = node.settings().config.replica_lazy_flush && node.has_memory_for_second_copy();
+    let lazily =
+        node.base.settings().config.replica_lazy_flush && node.has_memory_for_second_copy();
     let old = load::take_all(node);
     node.end_all_waits();
     match lazily {
@@ -513,7 +521,7 @@ fn load_file(node: &Node, tools: &Tools, temp: PathBuf) -> Result<LoadedData, St
         let file = File::open(&temp).map_err(|error| error.to_string())?;
         load::load(node, ReadOnce::buffered(file), LoadHow::FROM_MASTER)
     });
-    let config = node.shared_settings().config.clone();
+    let config = node.base.shared_settings().config.clone();
     if tools.supervisor.is_some() && config.appendonly && config.save.is_empty() {
         // The new base needs the space. The machine counts as sound only once it has that.
         let _ = delete::remove(&temp);

@@ -32,18 +32,18 @@ pub enum Validation {
 /// False if a failed load would lose nothing.
 pub fn may_have_data(node: &Node) -> bool {
     // Counting the keys would wait for a busy script.
-    node.scripts().is_busy() || node.scripts().has_functions() || node.keyspace().key_count() > 0
+    node.scripts().is_busy() || node.scripts().has_functions() || node.keyspace.key_count() > 0
 }
 
 /// Why the data must be set aside before the full sync that has begun replaces it. `same_history`: the master has this node's
 /// replication ID.
 pub fn why_set_aside(node: &Node, tools: &Tools, same_history: bool) -> Option<Cause> {
-    let config = &node.shared_settings().config;
+    let config = &node.base.shared_settings().config;
     let stays_off_disk = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
     if stays_off_disk || !may_have_data(node) {
         return None;
     }
-    let (link, replid, offset) = (node.repl().link(), node.log().ids().replid, node.log().offset());
+    let (link, replid, offset) = (node.ha.repl().link(), node.log.ids().replid, node.log.offset());
     if let Some(loss) = node.ha().unsettled_loss() {
         return (!same_history).then_some(Cause::Loss(loss));
     }
@@ -126,7 +126,7 @@ impl LinkDriver {
             return;
         }
         // A node that holds its newer data back may never need this RDB, and stays a candidate.
-        let fails_now = result.is_err() && !node.repl().link().keeps_data();
+        let fails_now = result.is_err() && !node.ha.repl().link().keeps_data();
         let outcome = result.map_or_else(Validation::Failed, |()| Validation::Passed);
         if matches!(std::mem::replace(validation, outcome), Validation::Awaited) || fails_now {
             self.load_rdb(node);

@@ -73,8 +73,10 @@ impl<'a> Aside<'a> {
 
     /// More is held than `snapshot-memory-max`, or than the process's hard limit leaves.
     pub fn is_over_limit(&self) -> bool {
-        let (max, held) =
-            (self.node.settings().config.snapshot_memory_max, self.node.keyspace().snapshot_held());
+        let (max, held) = (
+            self.node.base.settings().config.snapshot_memory_max,
+            self.node.keyspace.snapshot_held(),
+        );
         (max > 0 && held > max) || held > self.node.allowance(node::Buffer::Elastic, held)
     }
 
@@ -82,8 +84,8 @@ impl<'a> Aside<'a> {
     pub fn sweep(&mut self) -> io::Result<()> {
         let mut out = Vec::new();
         self.with_parts.clear();
-        for stripe in 0..self.node.keyspace().stripes() {
-            let mut held = self.node.keyspace().hold(StripeMask::of(stripe));
+        for stripe in 0..self.node.keyspace.stripes() {
+            let mut held = self.node.keyspace.hold(StripeMask::of(stripe));
             held.stripe(stripe).take_pre_images(&mut out);
             if held.stripe(stripe).has_parts() {
                 self.with_parts.push(stripe);
@@ -91,7 +93,7 @@ impl<'a> Aside<'a> {
         }
         self.waiting.extend(out);
         self.count_copies();
-        self.held_max = self.held_max.max(self.node.keyspace().snapshot_held());
+        self.held_max = self.held_max.max(self.node.keyspace.snapshot_held());
         let spilled = match self.is_over_limit() {
             true if Instant::now() < self.next_try => return Ok(()),
             true => self.spill_waiting(),

@@ -65,7 +65,7 @@ impl Digests {
     }
 
     pub(super) fn compute(&self, node: &Node, Order { round, stream }: Order) {
-        let incarnation = node.repl().link().incarnation();
+        let incarnation = node.ha.repl().link().incarnation();
         let is_replaced = super::watch_for_full_sync(node);
         let (mut sink, mut is_at_marker) = (Summing(Checksum::default(), io::sink()), false);
         let mut functions = Vec::new();

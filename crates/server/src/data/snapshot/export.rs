@@ -52,14 +52,14 @@ pub fn run(node: &Node, export: &Export) {
     let how = RdbOf { for_replicas: true, aof_base: None, filter, slots };
     let sink = Sink { node, export };
     // As much of the log as for a replica.
-    let limit = match node.settings().config.client_output_buffer_limit.replica.hard_bytes {
+    let limit = match node.base.settings().config.client_output_buffer_limit.replica.hard_bytes {
         0 => u64::MAX,
         bytes => bytes,
     };
     let limit = limit.min(node.allowance(node::Buffer::Replica, 0));
-    let mut kept = node.keep_log();
+    let mut kept = node.base.keep_log();
     let mut started = |mark: SnapshotMark| {
-        export.begin(node.log().cursor_at(mark.offset), limit);
+        export.begin(node.log.cursor_at(mark.offset), limit);
         drop(kept.take());
     };
     let result = write_rdb(node, sink, &how, &|| !export.is_wanted(), &mut started).map(drop);

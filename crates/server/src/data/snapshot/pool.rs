@@ -82,7 +82,7 @@ pub fn beside<R>(
     step_bytes: usize,
     write: impl FnOnce(&Pool<'_>) -> R,
 ) -> R {
-    let stripes = 0..node.keyspace().stripes();
+    let stripes = 0..node.keyspace.stripes();
     let state = State { stripes, waiting: VecDeque::new(), at_work: 0, ended: false };
     let (news, space) = (Condvar::new(), Condvar::new());
     let pool = Pool { node, step_bytes, state: Mutex::new(state), news, space };
@@ -151,7 +151,7 @@ impl Pool<'_> {
             while more {
                 breaks.take(self.node);
                 let mut out = Vec::new();
-                let mut held = self.node.keyspace().hold(StripeMask::of(stripe));
+                let mut held = self.node.keyspace.hold(StripeMask::of(stripe));
                 let since = Instant::now();
                 more = held.stripe(stripe).pass_ahead(self.step_bytes, &mut out, &mut keys);
                 super::note_lock(self.node, since);

@@ -84,7 +84,7 @@ impl FanOut<'_> {
         let others_wait = || {
             self.readers.iter().any(|reader| reader.stuck_since.is_none())
                 || self.node.persistence().has_queued_transfer()
-                || self.node.repl().master().has_waiting_replica()
+                || self.node.ha.repl().master().has_waiting_replica()
         };
         if !self.readers.iter().any(is_stuck) || !others_wait() {
             return;
@@ -205,7 +205,7 @@ fn drop_replica(node: &Node, conn: ConnId) {
 
 fn wake_owner(node: &Node, conn: ConnId) {
     if let Some(client) = node.clients().get(conn.0) {
-        node.tell_worker(client.worker(), node::Message::PumpReplicas);
+        node.base.tell_worker(client.worker(), node::Message::PumpReplicas);
     }
 }
 
@@ -223,13 +223,13 @@ pub fn run(
         crate::log::write(WARNING, &format!("Full sync with replica {why}"));
         let why = format!("Can't SYNC while fields of key '{key}' have expiry times");
         let refused = MasterInput::SnapshotRefused { job, why: &why };
-        node.master_input(node.now().mono(), refused, None);
+        node.ha().master_input(node.base.now().mono(), refused, None);
         return;
     }
     let give_up = || aborted.has(job);
-    let now = || node.now().mono();
+    let now = || node.base.now().mono();
     let mut started = |mark: SnapshotMark| {
-        node.master_input(now(), MasterInput::SnapshotStarted { job, mark }, None);
+        node.ha().master_input(now(), MasterInput::SnapshotStarted { job, mark }, None);
     };
     let begun = Instant::now();
     let result = match transport {
@@ -251,7 +251,7 @@ pub fn run(
                 &format!("Snapshot for replicas made in {:.3} s", begun.elapsed().as_secs_f64()),
             );
             if transport == Transport::Diskless {
-                node.master_input(
+                node.ha().master_input(
                     now(),
                     MasterInput::SnapshotEnded { job, length: Some(length) },
                     None,
@@ -277,8 +277,8 @@ fn open_queues(shared: &Shared, job: JobId, conns: &[ConnId]) -> Vec<Reader> {
 fn fail_replicas(shared: &Shared, job: JobId, error: &io::Error) {
     crate::log::write(WARNING, &format!("Snapshot for replicas failed: {error}"));
     shared.queues.drop_job(job);
-    let now = shared.node.now().mono();
-    shared.node.master_input(now, MasterInput::SnapshotEnded { job, length: None }, None);
+    let now = shared.node.base.now().mono();
+    shared.node.ha().master_input(now, MasterInput::SnapshotEnded { job, length: None }, None);
 }
 
 /// Why some of its replicas can't get the data set: no form that they read holds some key. The key, and
@@ -287,10 +287,10 @@ fn refusal(node: &Node, job: JobId, filter: RdbFilter) -> Option<(String, String
     if !filter.no_field_times || filter.exclude_data {
         return None;
     }
-    let (db, key) = node.keyspace().key_with_timed_fields()?;
+    let (db, key) = node.keyspace.key_with_timed_fields()?;
     // A name may be as long as any string.
     let key = key[..key.len().min(128)].escape_ascii().to_string();
-    let conns = node.repl().master().without_field_times(job);
+    let conns = node.ha.repl().master().without_field_times(job);
     let peers: Vec<String> = conns
         .iter()
         .filter_map(|conn| node.clients().get(conn.0))
@@ -319,15 +319,15 @@ fn by_file(
     let made = file.and_then(|file| {
         let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
         write_rdb(node, file, &how, give_up, started)?;
-        let conns = node.repl().master().close_job(job);
+        let conns = node.ha.repl().master().close_job(job);
         let files = conns.iter().map(|_| File::open(&temp)).collect::<io::Result<Vec<_>>>()?;
         Ok((conns, files, os::fs::metadata(&temp)?.len()))
     });
     let _ = os::fs::remove_file(&temp);
     let (conns, files, length) = made?;
     let readers = open_queues(shared, job, &conns);
-    let now = node.now().mono();
-    node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
+    let now = node.base.now().mono();
+    node.ha().master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
     for (reader, mut file) in readers.into_iter().zip(files) {
         send_rest(shared, reader, move || {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);

@@ -56,13 +56,13 @@ pub fn walk(
     give_up: &dyn Fn() -> bool,
 ) -> io::Result<()> {
     let state = node.persistence();
-    state.begin_pass(node.now().mono_us, node.keyspace().key_count() as u64);
+    state.begin_pass(node.base.now().mono_us, node.keyspace.key_count() as u64);
     let go_on = || match give_up() || state.snapshots_cancelled() {
         true => Err(io::Error::other("the snapshot was canceled")),
         false => Ok(()),
     };
     // A save that is slowed down on purpose is not helped.
-    let is_helped = sink.is_urgent() && node.settings().config.rdb_key_save_delay <= 0;
+    let is_helped = sink.is_urgent() && node.base.settings().config.rdb_key_save_delay <= 0;
     let helpers = if is_helped { spare_cores() } else { 0 };
     let now = Instant::now();
     let mut walk = Walk {
@@ -88,7 +88,7 @@ pub fn walk(
 
 impl Walk<'_> {
     fn all_stripes(&mut self, pool: &Pool<'_>) -> io::Result<()> {
-        let mut keys = vec![0; self.node.keyspace().stripes()];
+        let mut keys = vec![0; self.node.keyspace.stripes()];
         while let Some(stripe) = pool.next_stripe() {
             while self.step(stripe, &mut keys)? == PassProgress::More {
                 self.take_from(pool, &mut keys)?;
@@ -107,7 +107,7 @@ impl Walk<'_> {
             for stripe in 0..keys.len() {
                 while self.step(stripe, &mut keys)? == PassProgress::More {}
             }
-            match self.node.keyspace().end_pass() {
+            match self.node.keyspace.end_pass() {
                 PassProgress::More => {}
                 PassProgress::Done => return Ok(()),
                 PassProgress::Lost => return Err(io::Error::other(LOST)),
@@ -141,7 +141,7 @@ impl Walk<'_> {
         self.breathe()?;
         let mut out = std::mem::take(&mut self.out);
         let wanted = self.aside.with_parts.last().copied().unwrap_or(at);
-        let (stripe, mut held) = self.node.keyspace().hold_for_pass(wanted);
+        let (stripe, mut held) = self.node.keyspace.hold_for_pass(wanted);
         let since = Instant::now();
         let progress = held.stripe(stripe).pass_step(STEP_BYTES, &mut out, &mut keys[stripe]);
         if !held.stripe(stripe).has_parts() {
@@ -267,7 +267,7 @@ impl Walk<'_> {
     }
 
     fn delay(&self) {
-        let delay = self.node.settings().config.rdb_key_save_delay;
+        let delay = self.node.base.settings().config.rdb_key_save_delay;
         if delay > 0 {
             let delay = u64::from(delay.unsigned_abs()).min(100_000);
             os::thread::sleep(Duration::from_micros(delay));
@@ -278,24 +278,24 @@ impl Walk<'_> {
 /// Walks a pass that nobody wants to its end: marks must not stay behind.
 pub fn abandon(node: &Node) {
     let (mut out, mut keys) = (Vec::new(), 0);
-    for stripe in 0..node.keyspace().stripes() {
-        let mut held = node.keyspace().hold(StripeMask::of(stripe));
+    for stripe in 0..node.keyspace.stripes() {
+        let mut held = node.keyspace.hold(StripeMask::of(stripe));
         held.stripe(stripe).abandon_pass();
         held.stripe(stripe).take_pre_images(&mut out);
         drop(held);
         out.clear();
     }
     loop {
-        for stripe in 0..node.keyspace().stripes() {
+        for stripe in 0..node.keyspace.stripes() {
             let mut progress = PassProgress::More;
             while progress == PassProgress::More {
-                let mut held = node.keyspace().hold(StripeMask::of(stripe));
+                let mut held = node.keyspace.hold(StripeMask::of(stripe));
                 progress = held.stripe(stripe).pass_step(STEP_BYTES, &mut out, &mut keys);
                 drop(held);
                 out.clear();
             }
         }
-        if node.keyspace().end_pass() != PassProgress::More {
+        if node.keyspace.end_pass() != PassProgress::More {
             return;
         }
     }

@@ -20,7 +20,7 @@ pub fn begin(shared: &Arc<Shared>, callee: Callee, call: Call) {
 
 fn make(shared: &Shared, callee: &Callee, call: Call) -> Option<CallOutcome> {
     let (mut client, local) = moved::connect(shared, &callee.at).ok()?;
-    let settings = shared.node.shared_settings();
+    let settings = shared.node.base.shared_settings();
     let own = node::replica_options(&settings.config);
     let host = own.announce_ip.or(local.map(|ip| ip.to_string()))?;
     let has_release = !call.released.is_empty();

@@ -103,7 +103,7 @@ impl EventLoop {
             // This loop flushes a refusal too.
             channel.register(&self.trunks.selector, self.conns.vacant_key());
         }
-        let settings = node.shared_settings();
+        let settings = node.base.shared_settings();
         let config = &settings.config;
         let is_full = node.clients().len() >= config.maxclients as usize;
         let needs_seat = node.access().is_machine()
@@ -118,7 +118,7 @@ impl EventLoop {
         if let Some(refusal) = refusal.filter(|_| !refuse_later) {
             // One try: the refusal fits any socket buffer.
             let _ = stream.write(refusal.as_bytes());
-            node.stats().count_rejected();
+            node.base.stats.count_rejected();
             self.shared.handover.loads[self.worker.index].fetch_sub(1, Ordering::Relaxed);
             return;
         }
@@ -136,21 +136,21 @@ impl EventLoop {
         }
         let info = Arc::new(info);
         node.clients().add(&info);
-        node.stats().count_accepted();
+        node.base.stats.count_accepted();
         let mut session = node.new_session(info);
         if needs_seat {
             let (reservation, displaced) =
                 node.clients().reservations.take(id, now, DESCRIPTORS.spare_per_port());
             session.reservation = Some(Box::new(reservation));
             for client in displaced.into_iter().filter_map(|id| node.clients().get(id)) {
-                node.stats().count_rejected();
+                node.base.stats.count_rejected();
                 node.kill_client(&client);
             }
         }
         let mut conn = Conn::new(stream, session);
         conn.routed = routed;
         if refuse_later {
-            node.stats().count_rejected();
+            node.base.stats.count_rejected();
             conn.output.append(refusal.unwrap_or_default().as_bytes());
             conn.closing = true;
         }

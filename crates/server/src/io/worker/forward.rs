@@ -74,10 +74,10 @@ impl EventLoop {
     /// transactions. What cannot be forwarded is answered here, as by any replica.
     pub(super) fn carry_on(&mut self) {
         let (node, now) = (&self.shared.node, self.worker.now);
-        if !self.is_carrying || node.paused(now.unix(), true) {
+        if !self.is_carrying || node.ha.paused(now.unix(), true) {
             return;
         }
-        let carries = node.role().ask(|role| role.forwards_held(now.mono()));
+        let carries = node.ha.role().ask(|role| role.forwards_held(now.mono()));
         if carries {
             self.redirect_held();
             self.forward_held(false);
@@ -192,12 +192,12 @@ fn is_client(conn: &Conn) -> bool {
 
 /// Where the master is now.
 fn target(node: &Node) -> Option<(String, u16)> {
-    node.repl().link().master().filter(|_| node.is_replica())
+    node.ha.repl().link().master().filter(|_| node.ha.is_replica())
 }
 
 /// Runs the commands at the new master. Whoever cannot be answered is closed.
 fn carry(shared: &Shared, worker: usize, host: &str, port: u16, jobs: &[Job]) {
-    let mailbox = shared.node.mailbox(worker);
+    let mailbox = shared.node.base.mailbox(worker);
     let confirm = |mut far: Far| far.confirm_role(&shared.node).map(|()| far);
     let mut far = Far::connect(shared, host, port).and_then(confirm);
     let alike = jobs.chunk_by(|_, next| !next.forwarded.has_script);
@@ -211,7 +211,7 @@ fn carry(shared: &Shared, worker: usize, host: &str, port: u16, jobs: &[Job]) {
             }));
         }
         far = far.and_then(confirm);
-        if far.is_err() && shared.node.in_sync().is_on() {
+        if far.is_err() && shared.node.ha.in_sync().is_on() {
             answers.fill(None);
         }
         far = far.and_then(|mut far| far.wait_for_stream(&shared.node).map(|()| far));
@@ -236,7 +236,7 @@ struct Far {
 
 impl Far {
     fn connect(shared: &Shared, host: &str, port: u16) -> std::io::Result<Far> {
-        let config = &shared.node.shared_settings().config;
+        let config = &shared.node.base.shared_settings().config;
         let source = crate::io::migrate::source_address(shared)?;
         let mut stream = Stream::connect_from(source, os::net::resolve(host, port)?, CONNECT)?;
         if config.tls_replication {
@@ -254,7 +254,7 @@ impl Far {
     /// its node was a master both before and after it. HELLO tells that to any user.
     fn confirm_role(&mut self, node: &Node) -> std::io::Result<()> {
         const MASTER: &[u8] = b"$4\r\nrole\r\n$6\r\nmaster\r\n";
-        if !node.in_sync().is_on() {
+        if !node.ha.in_sync().is_on() {
             return Ok(());
         }
         self.client.send_raw(b"*1\r\n$5\r\nHELLO\r\n")?;
@@ -267,7 +267,7 @@ impl Far {
         let role = self.client.call(&["ROLE"])?;
         let offset = role.as_array().and_then(|role| role.get(1)?.as_i64()).unwrap_or(0);
         let begun = Instant::now();
-        while (node.log().offset() as i64) < offset && begun.elapsed() < self.patience {
+        while (node.log.offset() as i64) < offset && begun.elapsed() < self.patience {
             os::thread::sleep(LOOK);
         }
         self.patience = self.patience.saturating_sub(begun.elapsed());

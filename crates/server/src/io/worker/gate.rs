@@ -18,7 +18,7 @@ impl EventLoop {
 
     /// The same for what another worker than the loop's has run.
     pub(super) fn hold_until(&mut self, at: usize, mut needs: Dependency) {
-        if !self.shared.node.may_send(&mut needs)
+        if !self.shared.node.ha().may_send(&mut needs)
             && let Some(conn) = self.conns.get_mut(at)
         {
             if !conn.output.has_gated_replies() {
@@ -38,7 +38,7 @@ impl EventLoop {
         // Nor does a hello, and sentinels must hear a master whose gate is closed.
         if conn.session.is_replica
             || (needs.copies.is_some() && conn.session.info.is_sentinel())
-            || (!conn.output.is_gated() && node.may_send(&mut needs))
+            || (!conn.output.is_gated() && node.ha().may_send(&mut needs))
         {
             return false;
         }
@@ -67,7 +67,7 @@ impl EventLoop {
     /// Sends the replies that need not wait any more; their connections go on.
     fn open_gate(&mut self) {
         self.gate_open = false;
-        let in_slices = (self.worker.gates_reads || !self.shared.node.in_sync().is_on())
+        let in_slices = (self.worker.gates_reads || !self.shared.node.ha.in_sync().is_on())
             && !self.shared.node.aof().is_written_by_workers()
             && self.worker.now.mono_us < self.turn_began_us + SHORT_TURN_US;
         let most =
@@ -82,14 +82,14 @@ impl EventLoop {
             if conn
                 .output
                 .first_dependency()
-                .is_some_and(|needs| self.shared.node.in_sync().discards(needs.copies))
+                .is_some_and(|needs| self.shared.node.ha.in_sync().discards(needs.copies))
             {
                 // An error would mean "not executed", and the outcome is unknown.
                 self.close(at);
                 continue;
             }
             let had_replies = conn.output.has_gated_replies();
-            let released = conn.output.release(|needs| self.shared.node.may_send(needs));
+            let released = conn.output.release(|needs| self.shared.node.ha().may_send(needs));
             if conn.output.is_gated() {
                 self.gated.push(at);
             }
@@ -116,7 +116,7 @@ impl EventLoop {
     /// Whether replies wait for members anyway, so that one AOF write per round is enough. `always` has its own group commit.
     fn commits_in_rounds(&self) -> bool {
         let node = &self.shared.node;
-        node.in_sync().awaits_members() && !node.is_replica() && !self.worker.gates_reads
+        node.ha.in_sync().awaits_members() && !node.ha.is_replica() && !self.worker.gates_reads
     }
 
     /// See [`Rounds`].
@@ -129,13 +129,13 @@ impl EventLoop {
         let may_hold = self.worker.log_grew && !self.gated.is_empty();
         if may_hold {
             // Before the offset is read, so that a later acknowledgement wakes this worker.
-            node.commit().register_worker(self.worker.index);
+            node.ha.commit().register_worker(self.worker.index);
         } else {
             self.rounds.cancel_hold();
         }
-        let committed = node.in_sync().commit_offset(node.log());
+        let committed = node.ha.in_sync().commit_offset(&node.log);
         self.rounds.note_committed(now_us, committed);
-        may_hold && !self.rounds.begin(now_us, committed, node.log().offset())
+        may_hold && !self.rounds.begin(now_us, committed, node.log.offset())
     }
 
     /// What this worker has put on the log goes to the file and to replicas.
@@ -151,7 +151,7 @@ impl EventLoop {
 
     /// Says that replies wait, and looks whether they had to meanwhile.
     pub(super) fn wait_at_gate(&mut self) {
-        self.shared.node.commit().register_worker(self.worker.index);
+        self.shared.node.ha.commit().register_worker(self.worker.index);
         // Who had the file may have let it go before it could know.
         if !self.rounds.is_holding() {
             self.shared.node.write_file();
@@ -164,5 +164,5 @@ impl EventLoop {
 /// True if a connection need not be in the list of those who wait any more.
 fn may_go(node: &Node, conn: Option<&mut Conn>) -> bool {
     conn.and_then(|conn| conn.output.first_dependency())
-        .is_none_or(|needs| node.may_send(needs) || node.in_sync().discards(needs.copies))
+        .is_none_or(|needs| node.ha().may_send(needs) || node.ha.in_sync().discards(needs.copies))
 }

@@ -28,7 +28,7 @@ impl EventLoop {
         let node = &self.shared.node;
         // A master's first worker keeps time for the balancer and for routers' sessions.
         let keeps_time = self.worker.index == 0
-            && !node.is_replica()
+            && !node.ha.is_replica()
             && (self.shared.handover.moves.active() > 1 || node.replay().is_in_use());
         let may_rest = !keeps_time
             && self.worker.settings.config.timeout == 0
@@ -57,7 +57,7 @@ impl EventLoop {
             return;
         }
         let due_at = std::mem::replace(&mut self.next_housekeeping, now.mono().0 + HOUSEKEEPING_MS);
-        let settings = self.shared.node.shared_settings();
+        let settings = self.shared.node.base.shared_settings();
         let idle_ms = u64::from(settings.config.timeout) * 1000;
         let mut close = Vec::new();
         let mut resume = false;
@@ -98,7 +98,7 @@ impl EventLoop {
                 .as_ref()
                 .is_some_and(|reservation| reservation.is_overdue(now.mono().0))
             {
-                self.shared.node.stats().count_rejected();
+                self.shared.node.base.stats.count_rejected();
                 conn.send(super::arrivals::FULL.as_bytes());
                 close.push(at);
                 continue;

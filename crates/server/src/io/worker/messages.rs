@@ -8,7 +8,7 @@ const CANCELLATIONS: [&[u8]; 6] =
 
 impl EventLoop {
     pub(super) fn take_messages(&mut self) {
-        let messages = self.shared.node.mailbox(self.worker.index).take();
+        let messages = self.shared.node.base.mailbox(self.worker.index).take();
         if !messages.is_empty() {
             self.handle_messages(messages);
         }
@@ -149,7 +149,7 @@ impl EventLoop {
 
     fn begin_feed(&mut self, at: usize, task: ReplicaTask) {
         let conn = &mut self.conns[at];
-        if self.shared.node.settings().config.repl_disable_tcp_nodelay
+        if self.shared.node.base.settings().config.repl_disable_tcp_nodelay
             && let Some(tcp) = conn.stream.tcp()
         {
             // Without it the connection works as well.
@@ -164,7 +164,7 @@ impl EventLoop {
             ReplicaTask::Stream(cursor) => {
                 // Only a machine keeps the unarchived log through a crash.
                 let is_paced = conn.session.info.follower.load(Ordering::Relaxed)
-                    && self.shared.node.log().expects_backup();
+                    && self.shared.node.log.expects_backup();
                 conn.feed
                     .get_or_insert_with(|| Box::new(ReplicaFeed::new()))
                     .start_stream(cursor, is_paced);
@@ -241,9 +241,9 @@ impl EventLoop {
             conn.session.last_write = position;
             needs.write = position.file_position();
         } else if shows_data {
-            needs.read = self.shared.node.log().file_position();
+            needs.read = self.shared.node.log.file_position();
         }
-        if !self.shared.node.may_send(&mut needs) {
+        if !self.shared.node.ha().may_send(&mut needs) {
             if !conn.output.is_gated() {
                 self.gated.push(at);
             }
@@ -281,7 +281,7 @@ impl EventLoop {
             .collect();
         let now = self.worker.now.mono();
         // One that runs may end before they are judged.
-        if self.shared.node.role().ask(|role| role.is_switching() || role.forwards_held(now)) {
+        if self.shared.node.ha.role().ask(|role| role.is_switching() || role.forwards_held(now)) {
             held.iter().for_each(|at| self.conns[*at].session.is_forwarded = true);
             self.is_carrying = true;
         }

@@ -59,7 +59,7 @@ impl EventLoop {
         if moves.queues.len() < 2 {
             return;
         }
-        let workers = self.shared.node.stats().workers();
+        let workers = self.shared.node.base.stats.workers();
         let busy_us: u64 =
             workers.iter().map(|stats| stats.cycle_usec.load(Ordering::Relaxed)).sum();
         // Reading the kernel's figures would cost more than the work itself.
@@ -69,14 +69,14 @@ impl EventLoop {
         if !is_idle {
             moves.load.count_thread(index, &mut self.counted, now_us);
         }
-        if index == 0 && self.shared.node.in_sync().awaits_members() {
+        if index == 0 && self.shared.node.ha.in_sync().awaits_members() {
             moves.load.prefer_fewest();
         }
         match (index, is_idle) {
             (0, true) => moves.load.skip_window(now_us),
             (0, false) => moves.load.end_window(
                 now_us,
-                self.shared.node.stats().total_commands(),
+                self.shared.node.base.stats.total_commands(),
                 self.worker.gates_reads,
             ),
             _ => self.move_feeds(),
@@ -138,7 +138,7 @@ impl EventLoop {
         queue.push(conn);
         drop(queue);
         // Any message wakes the worker, which then looks at its queue.
-        self.shared.node.tell_worker(target, Message::Resume);
+        self.shared.node.base.tell_worker(target, Message::Resume);
     }
 
     /// Takes the connections that other workers gave to this one.
@@ -174,7 +174,7 @@ impl EventLoop {
         let Some(info) = self.shared.node.clients().get(client) else { return };
         let owner = info.worker();
         if owner != self.worker.index {
-            self.shared.node.tell_worker(owner, message);
+            self.shared.node.base.tell_worker(owner, message);
         }
     }
 }

@@ -89,7 +89,7 @@ impl EventLoop {
         for at in std::mem::take(&mut self.parking.for_lock) {
             let Some(ParkReason::Lock(obstacle)) = reason(self.conns.get(at)) else { continue };
             let node = &self.shared.node;
-            if node.keyspace().is_taken(obstacle) && !node.scripts().is_busy() {
+            if node.keyspace.is_taken(obstacle) && !node.scripts().is_busy() {
                 self.parking.for_lock.push_back(at);
             } else {
                 self.unpark(at);

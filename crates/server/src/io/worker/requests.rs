@@ -112,7 +112,7 @@ impl EventLoop {
             conn.more_to_read = true;
             return;
         }
-        if conn.pushed_bytes > 0 && !self.shared.node.has_full_mailbox() {
+        if conn.pushed_bytes > 0 && !self.shared.node.base.has_full_mailbox() {
             conn.pushed_bytes = 0;
         }
         // Who waits is read on: see `Conn::has_sent_enough`.
@@ -443,7 +443,11 @@ fn run_batch(
         if args.is_empty() {
             if conn.session.is_replica {
                 let conn_id = ConnId(conn.session.id());
-                node.master_input(worker.now.mono(), MasterInput::Newline { conn: conn_id }, None);
+                node.ha().master_input(
+                    worker.now.mono(),
+                    MasterInput::Newline { conn: conn_id },
+                    None,
+                );
             }
             continue;
         }
@@ -559,7 +563,7 @@ pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mu
     }
     if worker.depends_on_file() {
         let mut needs = worker.take_dependence();
-        if !node.may_send(&mut needs) {
+        if !node.ha().may_send(&mut needs) {
             conn.output.gate_replies(needs, node.may_run_ahead(worker, &needs));
         }
     }
@@ -597,7 +601,7 @@ fn is_too_long(node: &Node, worker: &Worker, conn: &Conn, bytes: &[u8]) -> bool 
 #[cold]
 fn refuse_large_request(node: &Node, conn: &mut Conn, reply: &mut Reply) {
     const ERROR: &str = "OOM The request is too large for the memory that is left.";
-    node.stats().count_error(ERROR);
+    node.base.stats.count_error(ERROR);
     let text = format!("Closing client id={}: {ERROR}", conn.session.id());
     crate::log::write(crate::log::WARNING, &text);
     reply.error(ERROR);

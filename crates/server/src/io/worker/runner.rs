@@ -53,11 +53,12 @@ impl Job {
         let may_follow =
             |command: CommandRef| command.runs_script() || matches!(command.run, Run::Data(_));
         // A demotion that waited for the command's stripes may come before this check.
-        let was_master = !node.is_replica();
+        let was_master = !node.ha.is_replica();
         let is_demoted = || {
-            was_master && node.role().ask(|role| role.writes()) == Writes::Refuse(Refusal::Replica)
+            was_master
+                && node.ha.role().ask(|role| role.writes()) == Writes::Refuse(Refusal::Replica)
         };
-        let is_superseded = || node.role().may_have_successor() || is_demoted();
+        let is_superseded = || node.ha.role().may_have_successor() || is_demoted();
         decoder.start_over();
         os::memory::settle_thread();
         while *start < input.len() {

@@ -88,11 +88,11 @@ impl Standby {
                     state.idle += 1;
                     drop(state);
                     // Any message wakes the loop.
-                    node.tell_worker(index, Message::OpenGate);
+                    node.base.tell_worker(index, Message::OpenGate);
                     return shared.handover.moves.load.count_thread(
                         index,
                         counted,
-                        node.host().mono_us(),
+                        node.base.host.mono_us(),
                     );
                 };
                 state.is_urgent = false;

@@ -81,7 +81,7 @@ impl Trunks {
         let selector = Selector::new(move || {
             // The worker frees the message. Any kind wakes it.
             let _counting = os::memory::Counting::begin();
-            node.upgrade().inspect(|node| node.tell_worker(worker, Message::OpenGate));
+            node.upgrade().inspect(|node| node.base.tell_worker(worker, Message::OpenGate));
         });
         let (events, inbound, readable, scratch) = Default::default();
         Trunks {
@@ -159,11 +159,12 @@ impl EventLoop {
             || (node.access().is_machine() && !DESCRIPTORS.allows_router(stream.fd()))
         {
             _ = stream.write(FULL.as_bytes());
-            return node.stats().count_rejected();
+            return node.base.stats.count_rejected();
         }
         stream.deregister(self.poll.registry());
         let shares_login = node.access().is_machine() || node.cluster().is_on();
-        let welcome = Welcome { run_id: node.run_id(), shares_login, pool_bytes: pool_bytes(node) };
+        let welcome =
+            Welcome { run_id: &node.base.run_id, shares_login, pool_bytes: pool_bytes(node) };
         self.add_trunk(Inbound {
             trunk: Trunk::accept(&self.trunks.selector, self.worker.now.mono(), stream, welcome),
             router,
@@ -274,7 +275,7 @@ impl EventLoop {
 
     /// Part of housekeeping.
     pub(super) fn tend_trunks(&mut self) {
-        let version = self.shared.node.settings_version();
+        let version = self.shared.node.base.settings_version();
         if self.worker.index == 0 && self.trunks.pool_version.replace(version) != Some(version) {
             self.shared.pool.set_size(pool_bytes(&self.shared.node));
         }
@@ -297,7 +298,7 @@ impl EventLoop {
                 inbound.trunk.with_stream(|stream| stream.deregister(self.poll.registry()));
                 handover.trunks.moved.lock().unwrap_or_else(PoisonError::into_inner).push(inbound);
             }
-            node.tell_worker(0, Message::Resume);
+            node.base.tell_worker(0, Message::Resume);
         }
     }
 

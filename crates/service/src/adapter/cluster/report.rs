@@ -100,12 +100,12 @@ impl Reporter {
     fn sample(&mut self, now: MonoMs, node: &Node, lead: &Lead) -> Load {
         if now >= self.sample_at || self.report.lead.as_ref() != Some(lead) {
             self.sample_at = now + SAMPLE_MS;
-            let until = node.now().mono() + STRIPES_MS;
+            let until = node.base.now().mono() + STRIPES_MS;
             if let Some(sizes) = Sizes::sample(
-                node.keyspace(),
-                &node.shared_settings(),
+                &node.keyspace,
+                &node.base.shared_settings(),
                 &mut Prng::new(now.0),
-                &|| node.now().mono() > until,
+                &|| node.base.now().mono() > until,
             ) {
                 self.sizes = sizes;
             }

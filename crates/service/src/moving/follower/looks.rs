@@ -108,7 +108,7 @@ impl Follower {
 
     fn describe_source(&mut self, formation: &Formation, steering: &Steering) {
         let (offset, progress, server) =
-            (self.node().log().offset(), &mut self.progress, &self.access.server);
+            (self.node().log.offset(), &mut self.progress, &self.access.server);
         progress.clients.clear();
         let Ok(Report { info, clients, .. }) = &self.report else { return };
         progress.lag = source::position_of(info).offset.saturating_sub(offset);
@@ -136,11 +136,11 @@ impl Follower {
             Err(why) | Ok(Report { obstacle: Some(why), .. }) => return Some(why.clone()),
             Ok(report) => (self.node(), &report.info),
         };
-        let is_synced = node.repl().is_link_up()
+        let is_synced = node.ha.repl().is_link_up()
             && position_of(node).replid == source::position_of(info).replid;
         Some(if self.route != Route::Source {
             "It takes part in a cutover.".into()
-        } else if let Some(fault) = node.repl().link().fault() {
+        } else if let Some(fault) = node.ha.repl().link().fault() {
             format!("It cannot apply the source's data: {fault}.")
         } else if !is_synced {
             let databases = info.0.0.iter().filter(|(name, _)| name.starts_with("db"));
@@ -157,7 +157,7 @@ impl Follower {
                     plural(keys, "key")
                 ),
             }
-        } else if self.options.config.appendonly && node.log().synced_stream_offset().is_none() {
+        } else if self.options.config.appendonly && node.log.synced_stream_offset().is_none() {
             "It is writing its first AOF.".into()
         } else if self.progress.lag > LAG_BYTES_MAX {
             format!("It is {} MiB behind.", self.progress.lag >> 20)

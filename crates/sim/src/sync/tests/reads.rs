@@ -85,7 +85,7 @@ fn the_audit_fails_if_a_deletion_does_not_stamp_its_key() {
     for is_flawed in [false, true] {
         let mut world = pair();
         if is_flawed {
-            world.node(0, |node| node.in_sync().stamps().skip_removals());
+            world.node(0, |node| node.ha.in_sync().stamps().skip_removals());
         }
         world.step_clock(1, -60_000);
         world.append(0, "k", 2);

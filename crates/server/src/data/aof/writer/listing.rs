@@ -21,7 +21,7 @@ impl Writer {
         let base_seq = self.manifest.base_seq.saturating_add(i64::from(!is_in_aof));
         let rdbs = [rdb.map(|digest| Listed { digest, base_seq }), None];
         self.listing =
-            Listing { claim, rdbs, name: self.node.settings().config.dbfilename.clone() };
+            Listing { claim, rdbs, name: self.node.base.settings().config.dbfilename.clone() };
         self.write_list();
     }
 
@@ -53,7 +53,7 @@ impl Writer {
         let Some(named) = self.listing.rdbs[1].take_if(|next| next.digest == digest) else {
             return;
         };
-        if self.node.settings().config.dbfilename == self.listing.name {
+        if self.node.base.settings().config.dbfilename == self.listing.name {
             self.listing.rdbs[0] = Some(named);
         } else if self.listing.claim.is_some() {
             // The earlier RDB is still there. If this fails, so does the next write, which says why.
