@@ -1,28 +1,18 @@
 //! The shared state of a data node.
 
 use crate::access::Access;
-use crate::base::mailbox::Mailbox;
-use crate::base::settings::Settings;
-use crate::base::slowlog::{CommandLog, LatencyMonitor};
-use crate::base::stats::Stats;
 use crate::clients::info::Clients;
 use crate::clients::monitors::Monitors;
 use crate::exec::block::Blocking;
 use crate::exec::registry::registry;
 use crate::exec::sentinel_mode::SentinelMode;
 use crate::messages::pubsub::PubSub;
-use crate::storage::saves::Persistence;
 use crate::writers::evict::Eviction;
-use crate::{Base, DataHost, Host, NodeOptions, lock};
-use arc_swap::ArcSwap;
-use config::{Config, MaxmemoryPolicy, NotifyFlags};
-use keyspace::{DbStripe, EventClass, Keyspace, MemoryPolicy};
+use crate::{Base, DataHost, NodeOptions, Storage};
+use config::Config;
+use keyspace::Keyspace;
 use replication::Log;
-use replication::commit::Commit;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
-use stdx::UnixMs;
-use structures::Entry;
+use std::sync::{Arc, OnceLock};
 
 /// A data node, shared by workers and jobs. Each part owns its state, and drivers use the parts' methods.
 pub struct Node {
@@ -34,6 +24,8 @@ pub struct Node {
     pub log: Arc<Log>,
     /// The base's role, replication and reply gate.
     pub ha: Arc<ha::State>,
+    /// The RDB and the AOF.
+    pub storage: Arc<Storage>,
     pub(crate) key_counts: crate::command::status::LastSums,
     pub(crate) access: Access,
     pub(crate) group_settings: crate::command::group_settings::GroupSettings,
@@ -47,8 +39,6 @@ pub struct Node {
     /// Client-side caching.
     pub(crate) tracking: crate::Tracking,
     pub(crate) switchover: crate::failover::role::SwitchoverClients,
-    pub(crate) persistence: Persistence,
-    pub(crate) aof: crate::Aof,
     /// Blocked connections.
     pub(crate) blocking: Blocking,
     pub(crate) migrations: crate::Migrations,
@@ -98,10 +88,6 @@ parts! {
     pubsub: PubSub,
     /// Routers' sessions and recent messages.
     replay: crate::exec::replay::Replay,
-    /// Files and loading.
-    persistence: Persistence,
-    /// The append-only file.
-    aof: crate::Aof,
     /// What it knows of a group with shards.
     shard_group: crate::slots::shard_group::ShardGroup,
     /// Keys on their way to other servers.
@@ -119,6 +105,7 @@ impl Node {
     pub fn new(options: NodeOptions, data_host: Option<Arc<dyn crate::DataHost>>) -> Node {
         let base = Arc::new(Base::new(options, &registry().specs));
         let (config, started) = (&base.shared_settings().config, base.started);
+        let storage = Storage::new(&base, data_host.clone().map(|host| host as _));
         let clients = match config.replication_mode {
             config::ReplicationMode::Async => Clients::default(),
             _ => Clients::with_distinct_ids(&base.run_id),
@@ -128,6 +115,7 @@ impl Node {
             log: Arc::clone(&base.log),
             ha: Arc::clone(&base.ha),
             key_counts: Default::default(),
+            storage,
             access: Access::new(config),
             group_settings: crate::group_settings::GroupSettings::new(config, data_host.is_some()),
             clients,
@@ -137,8 +125,6 @@ impl Node {
             replay: Default::default(),
             tracking: crate::Tracking::new(base.keyspace.stripes(), started as u64),
             switchover: Default::default(),
-            persistence: Persistence::new(started),
-            aof: crate::Aof::default(),
             blocking: Blocking::default(),
             migrations: crate::Migrations::default(),
             exports: crate::Exports::default(),
@@ -172,19 +158,6 @@ impl Node {
         self.ha.with(self)
     }
 
-    /// As [`Node::timed`], for a write to the append-only file: it has a second name by what goes on beside it.
-    /// Source: redis 7.0 `aof.c:flushAppendOnlyFile`.
-    pub fn timed_file_write<T>(&self, work: impl FnOnce() -> T) -> T {
-        let beside = if self.aof.is_syncing() {
-            "aof-write-pending-fsync"
-        } else if self.aof.is_rewriting() || self.persistence.bgsave_running() {
-            "aof-write-active-child"
-        } else {
-            "aof-write-alone"
-        };
-        self.base.timed(&["aof-write", beside], work)
-    }
-
     /// The data node's host.
     ///
     /// # Panics
@@ -192,12 +165,5 @@ impl Node {
     #[inline]
     pub fn data_host(&self) -> &dyn DataHost {
         self.data_host.as_deref().expect("a sentinel runs no data command")
-    }
-
-    /// See [`StorageHost::free`].
-    pub fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>) {
-        if let Some(host) = &self.data_host {
-            host.free(entries, tables);
-        }
     }
 }

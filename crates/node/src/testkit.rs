@@ -5,18 +5,14 @@
 //! of `ab` is `$2 ab`.
 
 use crate::{
-    Answer, ClientInfo, ControlHost, DebugHost, Delivery, Export, Host, Mailbox, MemoryFacts,
-    Message, Next, Node, NodeOptions, Now, Parcel, PeerHost, ProcessFacts, ReplicationHost,
-    Session, ShutdownHow, StateHost, StorageHost, Worker, lock, master_options, replica_options,
+    Answer, ClientInfo, DebugHost, Delivery, Export, Message, Next, Node, Parcel, PeerHost,
+    Session, StateHost, StorageHost, Worker, lock,
 };
 use config::{Config, Text};
 use keyspace::DbStripe;
-use replication::{ConnId, JobId, Log, MasterSide, RdbFilter, ReplId, ReplicaLink, Transport};
 use resp::{OwnedArgs, Protocol, Reply, ReplyParser, Value};
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-use stdx::{MonoMs, Prng};
 use structures::Entry;
 
 pub use crate::base::testkit::START;

@@ -12,13 +12,6 @@ const TYPES_OF_FLOWS: [&str; 4] = ["Node", "NodeCtx", "Session", "Worker"];
 
 /// Files of parts that still break the rules. This list may only shrink.
 const EXCEPTIONS: &[&str] = &[
-    "storage/aof.rs",
-    "storage/backup.rs",
-    "storage/bgsave.rs",
-    "storage/group_commit.rs",
-    "storage/saves.rs",
-    "storage/saves/load.rs",
-    "storage/saves/schedule.rs",
     "clients/info.rs",
     "clients/monitors.rs",
     "clients/older_replicas.rs",

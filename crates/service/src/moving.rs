@@ -144,7 +144,7 @@ impl Moving {
 fn note_unread_source(formation: &mut Formation, node: &node::Node) {
     if !formation.has_unread_source()
         || formation.saved().source.was_empty.is_some()
-        || node.persistence().is_loading()
+        || node.storage.persistence.is_loading()
     {
         return;
     }

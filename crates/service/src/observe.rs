@@ -92,7 +92,7 @@ fn of_data(data: &server::data::Server) -> Health {
     };
     Health {
         run_id: node.base.run_id.to_owned(),
-        is_loading: node.persistence().is_loading(),
+        is_loading: node.storage.persistence.is_loading(),
         is_master: !status.is_replica,
         is_linked: status.is_replica && status.is_linked,
         is_sync: status.is_sync,
@@ -130,24 +130,28 @@ pub fn silent_ports(failing: &[(Id, u16, u64)], for_ms: u64) -> BTreeSet<(Id, u1
 
 fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
-    let (settings, backup) = (node.base.shared_settings(), node.backup_status());
+    let (settings, backup) = (node.base.shared_settings(), node.storage.backup_status());
     let (config, budget) = (&settings.config, settings.memory);
     let data_bytes = node.base.host.used_memory().saturating_sub(node.log.stats().histlen);
     let limits = [budget.data, budget.hard.saturating_sub(budget.reserve())];
     let cannot_save = config.stop_writes_on_bgsave_error
         && !config.save.is_empty()
-        && node.persistence().bgsave_failed();
+        && node.storage.persistence.bgsave_failed();
     Vitals {
-        disk_error: node.aof().error().or(cannot_save.then(|| "the RDB cannot be saved".into())),
-        fsync: node.fsync_times().map(|[usual_us, frequent_us, rare_us]| FsyncTimes {
+        disk_error: node
+            .storage
+            .aof
+            .error()
+            .or(cannot_save.then(|| "the RDB cannot be saved".into())),
+        fsync: node.storage.fsync_times().map(|[usual_us, frequent_us, rare_us]| FsyncTimes {
             usual_us,
             frequent_us,
             rare_us,
         }),
-        rewrite_bytes: if config.appendonly { node.aof().sizes().1 } else { 0 },
-        unsaved: (config.appendonly && node.aof().state() != node::AofState::On)
+        rewrite_bytes: if config.appendonly { node.storage.aof.sizes().1 } else { 0 },
+        unsaved: (config.appendonly && node.storage.aof.state() != node::AofState::On)
             .then(|| "the AOF is not written yet".into()),
-        can_shrink_aof: config.appendonly && node.aof().sizes().0 > data_bytes,
+        can_shrink_aof: config.appendonly && node.storage.aof.sizes().0 > data_bytes,
         memory_used: node.counted_memory(),
         memory_limit: limits.into_iter().find(|limit| *limit > 0),
         is_out_of_memory: node.is_out_of_memory(),

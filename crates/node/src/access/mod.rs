@@ -19,16 +19,16 @@ pub use proofs::ProofScope;
 use crate::base::lock;
 use crate::base::mailbox::Message;
 use crate::clients::info::ClientInfo;
-use crate::exec::registry::{CommandEntry, CommandRef, registry};
+use crate::exec::registry::{CommandRef, registry};
 use crate::{Node, Session};
-use acl::{Catalog, CatalogEntry, Context, Denied, Incident, Reason, User};
+use acl::{Catalog, Context, Denied, Incident, Reason, User};
 use arc_swap::ArcSwap;
 use commands::CommandError;
 use config::{AclPubsubDefault, Config, LoadError, SourceLine};
 use resp::Args;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, Mutex};
 use stdx::UnixMs;
 
 /// One user, shared by all of their connections.

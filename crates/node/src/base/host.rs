@@ -1,10 +1,7 @@
 //! The traits through which the node reaches the operating system and the rest of the process.
 
 use config::{Config, Text};
-use keyspace::DbStripe;
-use std::sync::Arc;
 use stdx::{MonoMs, UnixMs};
-use structures::Entry;
 
 /// One reading of both clocks.
 #[derive(Clone, Copy, Debug, Default)]

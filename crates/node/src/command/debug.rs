@@ -93,7 +93,7 @@ const SUBCOMMANDS: &[Sub] = &[
     ("loadaof", Arity::Exactly(2), load_aof),
     ("aof-flush-sleep", Arity::Exactly(3), |cx, args| {
         let usec = stdx::parse_u64(args.at(2)).unwrap_or(0);
-        cx.node.aof.set_write_delay_us(usec);
+        cx.node.storage.aof.set_write_delay_us(usec);
         ok(cx)
     }),
     ("set-disable-deny-scripts", Arity::Exactly(3), |cx, args| {
@@ -265,8 +265,11 @@ fn with_writes_held(
         return Err(CommandError::owned(format!("ERR DEBUG {name} is not possible {when}")));
     }
     let node = cx.node;
-    let _turn =
-        node.persistence.try_reserve_load().ok_or(CommandError::new(crate::exec::LOADING))?;
+    let _turn = node
+        .storage
+        .persistence
+        .try_reserve_load()
+        .ok_or(CommandError::new(crate::exec::LOADING))?;
     let held = node.keyspace.hold_unless(node.keyspace.all(), &|| node.scripts.is_busy());
     let held = held.ok_or_else(|| node.scripts.busy_error())?;
     node.ha().pause(PauseFor::Reload, cx.worker.now.unix(), i64::MAX, true);

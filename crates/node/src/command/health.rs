@@ -1,8 +1,6 @@
 //! What the HTTP endpoint needs beyond the status snapshot. Nothing here takes a stripe.
 
-use crate::base::stats::bucket_top;
-use crate::exec::registry::registry;
-use crate::{ClientInfo, Node, lock};
+use crate::{ClientInfo, Node};
 use acl::{Context, Reason};
 use role::{Hold, Refusal, Writes};
 use std::sync::atomic::Ordering::Relaxed;
@@ -45,7 +43,7 @@ impl Node {
     /// Why clients should not be sent here, whatever the role.
     pub fn why_unavailable(&self) -> Option<&'static str> {
         Some(match self.ha.role().writes() {
-            _ if self.persistence.is_loading() => "loading",
+            _ if self.storage.persistence.is_loading() => "loading",
             _ if self.cluster.routes().is_some_and(|routes| routes.down) => "cluster-down",
             Writes::Hold(Hold::Unconfirmed) => "unconfirmed",
             Writes::Refuse(Refusal::CameBackEmpty) => "came-back-empty",

@@ -1,7 +1,7 @@
 //! HOTKEYS: the keys that take the most time and traffic. Source: the replies of redis-server 8.8.
 
 use crate::base::hot_keys::{Cost, Measurement, Moment, Options, moment};
-use crate::{After, Host, NodeFn};
+use crate::{After, NodeFn};
 use cluster::{Routes, SLOTS, SlotSet};
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
 use resp::{Args, Reply};

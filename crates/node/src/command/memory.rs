@@ -76,7 +76,7 @@ fn stats(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
     integer(reply, "clients.normal", report.clients_normal);
     let scripts = cx.node.scripts.memory();
     integer(reply, "cluster.links", cx.node.cluster.waiting_bytes());
-    integer(reply, "aof.buffer", cx.node.file_buffer_bytes());
+    integer(reply, "aof.buffer", cx.node.storage.file_buffer_bytes());
     integer(reply, "lua.caches", scripts.cached_bytes);
     integer(reply, "functions.caches", scripts.library_bytes);
     for (index, db) in dbs {

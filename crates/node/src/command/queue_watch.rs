@@ -72,7 +72,7 @@ impl Node {
 
     /// Reads the queues for this user, who has logged in. `None` on a replica, and while the data is loaded or a script is busy.
     pub fn report_queues(&self, user: &[u8]) -> Option<QueueReport> {
-        if self.persistence.is_loading() {
+        if self.storage.persistence.is_loading() {
             return None;
         }
         let (now, gives_up) = (self.base.now(), || self.has_busy_script());

@@ -192,7 +192,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         if asks_who && reply.ends_with(b"+OK\r\n") {
             reply.splice(
                 reply.len() - 2..,
-                format!(" {}\r\n", cx.node.ha().introduction(cx.node.has_written()).text())
+                format!(" {}\r\n", cx.node.ha().introduction(cx.node.storage.has_written()).text())
                     .into_bytes(),
             );
         }
@@ -223,7 +223,7 @@ fn ahead(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if !cx.node.may_name_servers(&cx.session.user) {
         return Err(NAMES_A_SERVER);
     }
-    cx.node.ha().take_claim(claim, cx.node.has_written()).map_err(CommandError::new)?;
+    cx.node.ha().take_claim(claim, cx.node.storage.has_written()).map_err(CommandError::new)?;
     cx.reply.ok();
     Ok(After::Done)
 }
@@ -413,7 +413,7 @@ fn waitaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
              local and are not propagated.",
         ));
     }
-    if local > 0 && cx.node.aof.state() == AofState::Off {
+    if local > 0 && cx.node.storage.aof.state() == AofState::Off {
         return Err(CommandError::new(WAITAOF_WITHOUT_FILE));
     }
     wait_for(cx, Policy::waitaof(local > 0, replicas), until)

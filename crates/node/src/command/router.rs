@@ -290,7 +290,7 @@ impl<'a> Call<'a> {
         if node.turns_routers_away() {
             return Err(CommandError::new(NOT_MASTER));
         }
-        if node.persistence.is_loading() {
+        if node.storage.persistence.is_loading() {
             return Err(CommandError::new(LOADING));
         }
         if !node.ha.sync_allows_reads() || (needs == Needs::Writes && !node.ha.sync_allows_writes())

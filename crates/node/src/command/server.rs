@@ -1,10 +1,11 @@
 //! The server's files, its end and its configuration: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE,
 //! SHUTDOWN, TIME, CONFIG, MONITOR.
 
-use crate::exec::connection::State;
-use crate::{After, Bgsave, Node, NodeCtx, NodeFn, Session, ShutdownHow, lock};
+use crate::exec::connection::{BlockedOn, State};
+use crate::{After, Bgsave, DueSave, Message, Node, NodeCtx, NodeFn, Session, ShutdownHow, lock};
 use commands::{AclCategories, Command, CommandError, CommandSpec, Flags, Group};
 use config::{Config, SetError, SetRules, Text};
+use replication::Position;
 use resp::Args;
 use std::sync::atomic::Ordering;
 
@@ -22,10 +23,10 @@ pub const SAVE: Command<NodeFn> = Command::new(
         .flags(ADMIN.union(Flags::NO_ASYNC_LOADING).union(Flags::NO_MULTI))
         .doc("O(n) for n keys on the server", "Saves an RDB snapshot and waits for it."),
     |cx, _| {
-        if cx.node.persistence.is_saving() {
+        if cx.node.storage.persistence.is_saving() {
             return Err(CommandError::new("ERR Background save already in progress"));
         }
-        cx.node.persistence.count_save();
+        cx.node.storage.persistence.count_save();
         cx.node.data_host().save().map_err(CommandError::owned)?;
         cx.reply.ok();
         Ok(After::Done)
@@ -50,7 +51,11 @@ pub const BGSAVE: Command<NodeFn> = Command::new(
             cx.reply.simple("Background saving scheduled");
             return Ok(After::Done);
         }
-        Ok(cx.node.persistence.due_save().answer_when_begun(cx, "Background saving started"))
+        Ok(answer_when_begun(
+            cx,
+            cx.node.storage.persistence.due_save(),
+            "Background saving started",
+        ))
     },
 );
 
@@ -65,7 +70,7 @@ pub const BGREWRITEAOF: Command<NodeFn> = Command::new(
             cx.reply.simple(answer);
             return Ok(After::Done);
         }
-        Ok(cx.node.persistence.due_rewrite().answer_when_begun(cx, answer))
+        Ok(answer_when_begun(cx, cx.node.storage.persistence.due_rewrite(), answer))
     },
 );
 
@@ -77,7 +82,7 @@ pub const LASTSAVE: Command<NodeFn> = Command::new(
         .doc("O(1)", "Returns the time of the last successful save.")
         .tips(&["nondeterministic_output"]),
     |cx, _| {
-        cx.reply.integer(cx.node.persistence.saves().last_save);
+        cx.reply.integer(cx.node.storage.persistence.saves().last_save);
         Ok(After::Done)
     },
 );
@@ -226,7 +231,7 @@ fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 /// What this client may set at this moment.
 pub(crate) fn set_rules(cx: &NodeCtx<'_, '_>) -> SetRules {
     let (allowed, state) =
-        (cx.node.base.settings().config.enable_protected_configs, &cx.node.persistence);
+        (cx.node.base.settings().config.enable_protected_configs, &cx.node.storage.persistence);
     SetRules {
         protected_allowed: crate::exec::command_allowed(allowed, cx.session),
         loading: state.is_loading() || state.is_async_loading(),
@@ -318,7 +323,7 @@ impl Node {
         }
         self.evict_clients(None);
         if names.iter().any(|name| matches!(*name, "appendonly" | "appendfsync")) {
-            self.set_file_gate();
+            self.storage.set_file_gate();
         }
         self.ha.repl().wake_driver();
     }
@@ -364,8 +369,8 @@ const CONFIG_RESETSTAT: Command<NodeFn> = Command::new(
         cx.node.base.stats.reset();
         cx.node.cluster.slot_stats.reset();
         cx.node.client_memory.evicted.store(0, Ordering::Relaxed);
-        cx.node.persistence.reset_stats();
-        cx.node.aof.reset_stats();
+        cx.node.storage.persistence.reset_stats();
+        cx.node.storage.aof.reset_stats();
         cx.node.eviction.reset_exceeded(cx.worker.now.mono_us);
         cx.node.memory.defrag.reset(cx.worker.now.mono_us);
         cx.node.scripts.reset_stats();
@@ -460,4 +465,19 @@ impl Node {
         self.forget_client_memory(&session.info);
         self.note_link_lost(&session.info);
     }
+}
+
+/// Gives `answer` when the snapshot has begun; at once if none is due.
+fn answer_when_begun(cx: &mut NodeCtx<'_, '_>, due: &DueSave, answer: &str) -> After {
+    let block = || {
+        let (client, ticket) = (cx.session.id(), cx.node.blocking.new_ticket());
+        cx.session.block(ticket, BlockedOn::Snapshot);
+        let (bytes, position) = (format!("+{answer}\r\n").into_bytes(), Position::START);
+        Message::Unblock { client, ticket, bytes, position, refused: false }
+    };
+    if due.defer(cx.worker.index, block) {
+        return After::Blocked;
+    }
+    cx.reply.simple(answer);
+    After::Done
 }

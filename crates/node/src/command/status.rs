@@ -205,7 +205,7 @@ fn clients(src: &Source<'_>, out: &mut Fields) {
 }
 
 fn persistence(src: &Source<'_>, out: &mut Fields) {
-    let state = &src.node.persistence;
+    let state = &src.node.storage.persistence;
     let now = src.now.unix().secs();
     let loading = state.is_loading();
     // A full synchronization counts as a save, as in Redis, where both are a child process.
@@ -224,7 +224,7 @@ fn persistence(src: &Source<'_>, out: &mut Fields) {
     out.add("current_fork_perc", Value::Float(percent, 2));
     out.add("current_save_keys_processed", keys);
     out.add("current_save_keys_total", total);
-    out.add("rdb_changes_since_last_save", src.node.dirty_since_save());
+    out.add("rdb_changes_since_last_save", src.node.storage.dirty_since_save());
     out.add("rdb_bgsave_in_progress", saving);
     out.add("rdb_last_save_time", saves.last_save);
     out.add("rdb_last_bgsave_status", Value::Outcome(!state.bgsave_failed()));
@@ -259,7 +259,7 @@ fn persistence(src: &Source<'_>, out: &mut Fields) {
 /// Source: redis 7.0 `server.c:genRedisInfoString` (persistence).
 fn append_only_fields(src: &Source<'_>, out: &mut Fields, now: i64) {
     let node = src.node;
-    let aof = &node.aof;
+    let aof = &node.storage.aof;
     let on = aof.state() != AofState::Off;
     let (history, rewriting) = aof.history();
     out.add("aof_enabled", on);
@@ -278,7 +278,7 @@ fn append_only_fields(src: &Source<'_>, out: &mut Fields, now: i64) {
         out.add("aof_current_size", aof.sizes().0);
         out.add("aof_base_size", aof.sizes().1);
         out.add("aof_pending_rewrite", aof.state() == AofState::WaitRewrite);
-        out.add("aof_buffer_length", node.file_buffer_bytes());
+        out.add("aof_buffer_length", node.storage.file_buffer_bytes());
         out.add("aof_pending_bio_fsync", aof.is_syncing());
         out.add("aof_delayed_fsync", aof.stall_count());
     }
@@ -289,7 +289,7 @@ fn append_only_fields(src: &Source<'_>, out: &mut Fields, now: i64) {
 
 /// Source: redis 7.0 `server.c:genRedisInfoString` (loading).
 fn loading_fields(src: &Source<'_>, out: &mut Fields, now: i64) {
-    let load = src.node.persistence.load();
+    let load = src.node.storage.persistence.load();
     let (total, done) = (load.total_bytes, load.bytes);
     let started = load.started;
     let percent = if total == 0 { 0.0 } else { done as f64 / total as f64 * 100.0 };
@@ -318,7 +318,7 @@ fn replication(src: &Source<'_>, out: &mut Fields) {
     *out = node.ha().info(src.now.mono(), view.as_deref());
     node.group_settings_info(out);
     node.replay.info(out);
-    crate::storage::backup::info(node, out);
+    node.storage.backup_info(out);
     if !own.is_empty() {
         // Sentinels of our kind read it; others read past it.
         out.add("announced_views", own.to_string());

@@ -5,6 +5,7 @@ use crate::exec::connection::HoldReason;
 use crate::exec::registry::CommandRef;
 use crate::exec::replay::counts;
 use crate::exec::replay::own::{self, Excuse};
+use crate::storage::disk_errors::Writer;
 use crate::{Node, Session, Worker};
 use acl::Context;
 use commands::{CommandError, Flags};
@@ -102,11 +103,11 @@ impl Node {
             is_write || (may_replicate && flags.contains(Flags::NO_MANDATORY_KEYS));
         let needs_disk = is_write || spec.name == "ping";
         if (needs_disk || may_grow)
-            && let Some(error) = self.refuse_for_disk(config, Writer::Command)
+            && let Some(error) = self.storage.refuse_for_disk(config, Writer::Command)
         {
             if session.info.is_router.load(std::sync::atomic::Ordering::Relaxed)
                 && error.text().starts_with("MISCONF")
-                && self.expects_successor(worker)
+                && self.storage.expects_successor(worker.now.mono())
             {
                 return Admission::refuse(
                     "NOREPLICAS disk-error: The master cannot write to its disk. Wait for the failover.",
@@ -116,7 +117,7 @@ impl Node {
                 return Admission::Refuse(error);
             }
         }
-        let stuck = || self.aof.is_stalled() || self.aof.hangs();
+        let stuck = || self.storage.aof.is_stalled() || self.storage.aof.hangs();
         // Sentinels judge by PING. A redis-server whose disk hangs does not answer; here only writes wait.
         if spec.name == "ping" && stuck() && session.info.is_sentinel() {
             return Admission::refuse(
@@ -129,7 +130,7 @@ impl Node {
         {
             return Admission::Refuse(error);
         }
-        if may_write_data && worker.gates_reads && !replica && self.aof.awaits_base() {
+        if may_write_data && worker.gates_reads && !replica && self.storage.aof.awaits_base() {
             return Admission::Held(HoldReason::AofBase);
         }
         if is_write && replica && config.replica_read_only {
@@ -179,7 +180,7 @@ impl Node {
                 "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
             );
         }
-        let state = &self.persistence;
+        let state = &self.storage.persistence;
         // A load waits for a script that runs.
         let may_end_script = || flags.contains(Flags::ALLOW_BUSY) && self.scripts.is_busy();
         let refused_while_loading = state.is_loading()
@@ -419,12 +420,6 @@ impl Node {
         )))
     }
 
-    /// The data are about to be replaced. A command that was admitted, and gets its stripes when they are gone, is judged again.
-    pub fn begin_loading(&self) {
-        self.persistence.mark_loading();
-        self.ha.role().next_era();
-    }
-
     /// Why writes are refused at this moment, if they are.
     pub(crate) fn refuse_writes(
         &self,
@@ -432,50 +427,10 @@ impl Node {
         writer: Writer,
     ) -> Option<CommandError> {
         let for_replicas = || self.refuse_for_replicas(config).filter(|_| !self.ha.is_replica());
-        self.refuse_for_disk(config, writer).or_else(for_replicas)
+        self.storage.refuse_for_disk(config, writer).or_else(for_replicas)
     }
 
-    /// Whether a failover may still end this master's disk fault, so that routers should hold their requests.
-    #[cold]
-    fn expects_successor(&self, worker: &Worker) -> bool {
-        use std::sync::atomic::Ordering::Relaxed;
-        const FAILOVER_MS: u64 = 15_000;
-        let now = worker.now.mono().0;
-        let since =
-            self.aof.fault_met_at.compare_exchange(0, now, Relaxed, Relaxed).err().unwrap_or(now);
-        self.ha.in_sync().awaits_members() && now < since + FAILOVER_MS
-    }
-
-    /// The disk fails us. Source: redis 7.0 `server.c:writeCommandsDeniedByDiskError`, `script.c:scriptPrepareForRun`.
-    fn refuse_for_disk(&self, config: &config::Config, writer: Writer) -> Option<CommandError> {
-        const UNABLE: &str = "but it's currently unable to persist to disk.";
-        const BLOCKED: &str =
-            "Writable scripts are blocked. Use 'no-writes' flag for read only scripts.";
-        const DISABLED: &str = "Commands that may modify the data set are disabled, because this instance is configured to \
-            report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the \
-            Redis logs for details about the RDB error.";
-        if config.stop_writes_on_bgsave_error
-            && !config.save.is_empty()
-            && self.persistence.bgsave_failed()
-        {
-            let then = if writer == Writer::Script { BLOCKED } else { DISABLED };
-            let text =
-                format!("MISCONF Redis is configured to save RDB snapshots, {UNABLE} {then}");
-            return Some(CommandError::owned(text));
-        }
-        if let Some(refusal) = self.ha.role().refuse_as_empty(config) {
-            return Some(CommandError::owned(refusal));
-        }
-        let reason = self.aof.error()?;
-        Some(CommandError::owned(match writer {
-            Writer::Command => format!("MISCONF Errors writing to the AOF file: {reason}"),
-            Writer::Script => format!(
-                "MISCONF Redis is configured to persist data to AOF, {UNABLE} {BLOCKED} AOF error: {reason}"
-            ),
-        }))
-    }
-
-    fn refuse_for_replicas(&self, config: &config::Config) -> Option<CommandError> {
+    pub(crate) fn refuse_for_replicas(&self, config: &config::Config) -> Option<CommandError> {
         if let Some(refusal) = self.ha.role().refuse_as_outdated() {
             return Some(CommandError::new(refusal));
         }
@@ -484,14 +439,6 @@ impl Node {
         }
         None
     }
-}
-
-/// Who wants to write: Redis refuses each in other words.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Writer {
-    Command,
-    /// One with flags, which is refused before it starts.
-    Script,
 }
 
 pub(crate) enum Admission {

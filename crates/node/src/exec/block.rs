@@ -477,7 +477,7 @@ impl Node {
     }
 
     pub(crate) fn release_waiters(&self) {
-        let aof_off = || self.aof.state() == crate::AofState::Off;
+        let aof_off = || self.storage.aof.state() == crate::AofState::Off;
         for (ticket, progress) in self.ha.commit().take_released(aof_off) {
             let Some(blocked) = self.blocking.get(ticket) else { continue };
             let WaitFor::Durable(policy, position) = blocked.what else { continue };

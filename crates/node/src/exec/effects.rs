@@ -101,7 +101,7 @@ impl Node {
         }
         if changes.flushed {
             if self.find_command(args).is_some_and(|command| command.spec.name == "flushall") {
-                self.persistence.note_flush(!worker.settings.config.save.is_empty());
+                self.storage.persistence.note_flush(!worker.settings.config.save.is_empty());
             }
             if !changes.flushed_one_slot {
                 self.spoil_imports();
@@ -120,7 +120,7 @@ impl Node {
         }
         if !changes.trash.is_empty() || !changes.tables.is_empty() {
             // At once: what waited for the end of a pipeline or script would count against `maxmemory`.
-            self.free(changes.trash, changes.tables);
+            self.storage.free(changes.trash, changes.tables);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The workers' side of the reply gate, and of the log's readers.
 
-use crate::{Message, Node, Worker};
+use crate::{AofState, Node, Worker};
 use replication::commit::Dependency;
 
 /// The most of the log that may be uncommitted while connections run ahead of their replies, and its share of `maxmemory`.
@@ -47,18 +47,11 @@ impl Node {
         worker.needs = worker.needs.max(self.push_dependency(worker));
     }
 
-    /// Tells the owners of streaming replicas that the log has grown, the caller's own excepted.
-    /// True if the caller has some itself.
-    pub fn wake_streams(&self, own: usize) -> bool {
-        if own == usize::MAX || !self.aof.is_written_by_workers() {
-            self.wake_file();
+    /// Changes the AOF's state. Turning it off fails the WAITAOF calls that wait for it.
+    pub fn set_aof_state(&self, state: AofState) {
+        self.storage.switch_aof(state);
+        if state == AofState::Off {
+            self.open_gate();
         }
-        let streaming = self.ha.repl().streaming();
-        for worker in 0..self.base.mailboxes.len().min(64) {
-            if worker != own && streaming >> worker & 1 == 1 {
-                self.base.mailboxes[worker].send(Message::PumpReplicas);
-            }
-        }
-        streaming >> own.min(63) & 1 == 1
     }
 }

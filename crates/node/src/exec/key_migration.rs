@@ -19,7 +19,6 @@ use crate::exec::script::Later;
 use crate::{Delivery, Message, Next, Node, NodeCtx, Parcel, Session, Worker, lock};
 use commands::{Flags, keys_of};
 use keyspace::WatchFlag;
-use replication::commit::Copies;
 use resp::{Args, OwnedArgs, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

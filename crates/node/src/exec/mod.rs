@@ -34,7 +34,7 @@ pub(crate) mod worker;
 
 pub(crate) use self::account::{Timing, is_slow};
 pub(crate) use self::admit::Admission;
-pub(crate) use self::admit::{LOADING, Writer, command_allowed};
+pub(crate) use self::admit::{LOADING, command_allowed};
 pub(crate) use self::cost::Cost;
 use self::locks::Unavailable;
 pub(crate) use self::long_sort::HalfSorted;
@@ -272,8 +272,8 @@ impl Node {
         }
         let mut next = self.execute(worker, session, command, prepared.place, args, reply);
         while next == Next::Long && session.flush_slot != 0 && worker.mode != Mode::EventLoop {
-            self.write_file();
-            self.wake_streams(usize::MAX);
+            self.storage.write_file();
+            self.storage.wake_streams(usize::MAX);
             self.base.host.give_way();
             next = self.execute(worker, session, command, prepared.place, args, reply);
         }
@@ -337,7 +337,7 @@ impl Node {
     /// How a command of this connection looks at keys.
     pub(crate) fn key_options(&self, worker: &Worker, session: &Session) -> KeyOptions {
         let now = worker.now.unix();
-        let expire = if !session.caller.is_client() || self.persistence.is_loading() {
+        let expire = if !session.caller.is_client() || self.storage.persistence.is_loading() {
             ExpireRule::Ignore
         } else if self.ha.is_replica()
             || (self.ha.paused(now, true) && !self.expires_while_paused())
@@ -491,7 +491,7 @@ impl Node {
         request.commit(self, worker, session, Some((command, args)), keys, ended);
         drop(held);
         if command.spec.name == "flushall" && !failed && caller.is_client() {
-            self.save_emptied(worker);
+            self.storage.save_emptied(&worker.settings.config);
         }
         if is_shown_behind(command) {
             self.tell_monitors(worker, session, command, args);
@@ -515,22 +515,6 @@ impl Node {
     ) -> Next {
         let next = self.stop(why, worker, session, (command, args), reply);
         next.unwrap_or_else(|| self.execute(worker, session, command, place, args, reply))
-    }
-
-    /// After FLUSHALL the file is emptied, too: what was removed must not come back when the process ends
-    /// before the next snapshot. Call it without stripes held.
-    /// Source: redis 7.2 `db.c:flushAllDataAndResetRDB`.
-    #[cold]
-    fn save_emptied(&self, worker: &Worker) {
-        if worker.settings.config.save.is_empty() {
-            return;
-        }
-        let state = &self.persistence;
-        // These would have to be waited for; a BGSAVE gives up. What can't be done now the cron does.
-        let is_taken = self.aof.is_rewriting() || state.is_transferring();
-        if is_taken || self.data_host().save().is_err() {
-            self.data_host().save_without_keys();
-        }
     }
 
     /// Runs one command under held stripes, and collects what it did.

@@ -9,7 +9,6 @@ pub(crate) use changed::names_its_keys;
 
 use crate::exec::session::Caller;
 use crate::slots::ownership::Markers;
-use crate::storage::backup;
 use crate::{Node, Worker};
 use commands::Effect;
 use keyspace::{Change, EventClass, ExpiredFields, KeyEvent, key_hash_slot};
@@ -229,7 +228,7 @@ impl Node {
         for (db, entry) in removed {
             self.log_removal(*db, entry.key(), lazy, EventClass::EXPIRED, "expired");
         }
-        self.wake_streams(usize::MAX);
+        self.storage.wake_streams(usize::MAX);
     }
 
     /// Puts removals of fields by time on the log, and tells who wants to know of them. The stripe of
@@ -253,7 +252,7 @@ impl Node {
                 record.push_fields_removal(*db, key, fields)
             });
         }
-        self.wake_streams(usize::MAX);
+        self.storage.wake_streams(usize::MAX);
     }
 
     /// A key of the file that is loaded at start had expired: replicas that go on from where the
@@ -271,10 +270,10 @@ impl Node {
         let mut commands = Vec::new();
         encode_command(&mut commands, &["FLUSHALL"]);
         encode_command(&mut commands, &["FUNCTION", "FLUSH"]);
-        backup::mark_removal(self);
+        self.storage.mark_removal();
         let end = self.log.append(&AppendRecord::new(&[Part::new(0, &commands, 2)]));
         self.ha.in_sync().stamps().raise_all(end.stream_offset());
-        self.wake_streams(usize::MAX);
+        self.storage.wake_streams(usize::MAX);
     }
 
     /// Puts one removal by the server itself on the log, and publishes its event. The stripe of the
@@ -331,7 +330,7 @@ impl Node {
             let mut record = Record::default();
             push(&mut record);
             self.log_events(self.base.settings.load().notify, events, |_| false, &mut record);
-            backup::mark_removal(self);
+            self.storage.mark_removal();
             let parts = parts_of(&record.parts, &record.bytes);
             let end = match record.messages.is_empty() {
                 true => self.log.append(&AppendRecord::new(&parts)),
@@ -356,7 +355,7 @@ impl Node {
     ) -> Option<Position> {
         let record = &mut worker.record;
         if record.has_writes() {
-            backup::mark_time(self, worker.now.unix());
+            self.storage.mark_time(worker.now.unix());
         }
         let is_for_routers = !record.replies.is_empty() || !record.messages.is_empty();
         if let Some((db, targets)) = record.itself.take() {

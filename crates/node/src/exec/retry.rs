@@ -1,7 +1,7 @@
 //! Reruns blocked commands that time alone can satisfy (XREADGROUP with CLAIM).
 
-use super::Writer;
 use crate::messages::tracking::Own;
+use crate::storage::disk_errors::Writer;
 use crate::{Node, Worker};
 use commands::{Block, Flags};
 use keyspace::{ExpireRule, KeyOptions, Keys, StripeMask};
@@ -27,7 +27,7 @@ impl Node {
             || self.ha.is_replica()
             || !self.ha.sync_allows_writes()
             || self.ha.paused(now, true)
-            || self.persistence.is_loading()
+            || self.storage.persistence.is_loading()
             || self.has_migrations()
             || self.refuse_writes(&settings.config, Writer::Command).is_some()
         {

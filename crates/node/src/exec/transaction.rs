@@ -106,8 +106,11 @@ impl Node {
                     self.count_failure(worker, &error);
                     reply.error_bytes(error.bytes());
                     if caller.is_replay() {
-                        let to =
-                            if self.persistence.is_loading() { Stray::File } else { Stray::Master };
+                        let to = if self.storage.persistence.is_loading() {
+                            Stray::File
+                        } else {
+                            Stray::Master
+                        };
                         self.note_stray_error(to, reply.since(mark), command.spec.name);
                     }
                 }
@@ -127,7 +130,7 @@ impl Node {
         if caller.is_client()
             && multi.queue.iter().any(|(command, _)| command.spec.name == "flushall")
         {
-            self.save_emptied(worker);
+            self.storage.save_emptied(&worker.settings.config);
         }
         crate::command::transactions::end(self, session);
         next

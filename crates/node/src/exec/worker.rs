@@ -7,7 +7,7 @@ use replication::Targets;
 use replication::commit::Dependency;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use stdx::{MonoMs, Prng, UnixMs};
+use stdx::{Prng, UnixMs};
 
 /// Whether reads must not show what is not on disk. Without `always` nothing promises that.
 fn gates_reads(config: &config::Config) -> bool {

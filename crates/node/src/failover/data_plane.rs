@@ -1,7 +1,7 @@
 //! The node as the data plane of [`ha`].
 
 use crate::command::pubsub::HELLO_CHANNEL;
-use crate::exec::Writer;
+use crate::storage::disk_errors::Writer;
 use crate::{AofState, Message, Node, Settings, lock};
 use config::Config;
 use ha::{
@@ -83,8 +83,8 @@ impl DataPlane for Node {
 
     fn storage(&self) -> Storage {
         Storage {
-            is_loading: self.persistence.is_loading(),
-            has_aof: self.aof.state() == AofState::On,
+            is_loading: self.storage.persistence.is_loading(),
+            has_aof: self.storage.aof.state() == AofState::On,
             settings: self.group_settings.image().map(|image| image.stamp),
         }
     }
@@ -94,8 +94,9 @@ impl DataPlane for Node {
             Some(error) if error.text().starts_with("MISCONF") => Some(WriteFault::DiskError),
             Some(_) => Some(WriteFault::TooFewReplicas),
             None => {
-                self.aof.fault_met_at.store(0, std::sync::atomic::Ordering::Relaxed);
-                (self.aof.is_stalled() || self.aof.hangs()).then_some(WriteFault::DiskStalled)
+                self.storage.aof.fault_met_at.store(0, std::sync::atomic::Ordering::Relaxed);
+                (self.storage.aof.is_stalled() || self.storage.aof.hangs())
+                    .then_some(WriteFault::DiskStalled)
             }
         }
     }
@@ -111,7 +112,7 @@ impl DataPlane for Node {
             Change::Following => host.for_each(|host| host.role_changed(true)),
             Change::RoleRecord => host.for_each(|host| host.save_role()),
             Change::Address => host.for_each(|host| host.announce_address()),
-            Change::LogGrew => _ = self.wake_streams(usize::MAX),
+            Change::LogGrew => _ = self.storage.wake_streams(usize::MAX),
             Change::BacklogNeeded => drop(self.base.keep_log()),
             // A request without a record here may have run in the history that was lost.
             Change::HistoryLost => self.replay.forget(self),

@@ -21,7 +21,7 @@ impl Node {
         let (mut ping, before) = (Vec::new(), self.log.offset());
         resp::encode_command(&mut ping, &[b"PING", format!("{PREFIX}{round}").as_bytes()]);
         self.ha.repl().master().append_message(&ping);
-        self.wake_streams(usize::MAX);
+        self.storage.wake_streams(usize::MAX);
         self.log.offset() > before
     }
 }

@@ -5,10 +5,8 @@ mod clients;
 pub(crate) use clients::SwitchoverClients;
 
 use crate::{ClientInfo, Node, Session};
-use replication::MasterInput;
 use role::{ExpectedMaster, Input, Message};
 use std::sync::atomic::Ordering::Relaxed;
-use stdx::MonoMs;
 
 impl Node {
     /// Acts on the argument of a PING, if it is a sentinel's message. Whoever may stop this master that way

@@ -7,9 +7,8 @@
 //! Source: redis 7.0 `server.c:prepareForShutdown`, `finishShutdown`, `abortShutdown`.
 
 use crate::exec::block::{EndWait, WaitFor};
-use crate::{Node, PauseFor, ShutdownHow, lock};
+use crate::{Node, PauseFor};
 use replication::{Laggards, MasterInput};
-use std::sync::{Mutex, MutexGuard};
 use stdx::MonoMs;
 
 impl Node {
@@ -37,7 +36,7 @@ impl Node {
         }
         self.ha.repl().master().hold_pings(true);
         self.ha().pause(PauseFor::Shutdown, now.unix(), i64::MAX, true);
-        self.wake_streams(usize::MAX);
+        self.storage.wake_streams(usize::MAX);
         waits
     }
 

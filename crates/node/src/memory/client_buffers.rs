@@ -12,7 +12,6 @@ use crate::base::lock;
 use crate::clients::info::{ClientInfo, ClientKind};
 use crate::memory::Buffer;
 use crate::{Node, registry};
-use config::Config;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -160,7 +159,6 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use config::MemoryOrPercent;
 
     #[test]
     fn classes_grow_with_bytes() {

@@ -21,9 +21,8 @@ use crate::Node;
 use crate::base::lock;
 use crate::base::memory_limits::{LARGE_BYTES, MemoryBudget, MemoryLimit};
 use crate::base::settings::Settings;
-use config::Config;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, OnceLock};
 
 /// Between two measurements, requests bring at most this fraction of the memory that is left.
 const UNMEASURED_DIVISOR: u64 = 16;

@@ -518,8 +518,8 @@ impl Node {
                 more = held.stripe(stripe).remove_slot_step(db, slot, AT_ONCE, &mut gone);
                 self.log_leftovers(db, slot, &gone, lazy);
                 drop(held);
-                self.free(gone, Vec::new());
-                self.wake_streams(usize::MAX);
+                self.storage.free(gone, Vec::new());
+                self.storage.wake_streams(usize::MAX);
                 between();
             }
         }

@@ -14,7 +14,7 @@ use cluster::{NodeId, SlotSet};
 use commands::keys_of;
 use commands::numbered::flushed_by_prefix;
 use keyspace::{Database, key_hash_slot};
-use replication::{Cursor, ReplId};
+use replication::Cursor;
 use resp::{Args, Decoded, Decoder, Limits};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};

@@ -3,8 +3,8 @@
 //! The server writes the file from [`replication::Log::take_file`], on the AOF thread or on workers that have replies to
 //! send. It reports positions to [`replication::commit`] and everything else here.
 
-use crate::Node;
 use crate::base::lock;
+use crate::storage::Storage;
 use crate::storage::fsync_times::FsyncHistory;
 use crate::storage::group_commit::SyncGroup;
 use std::sync::Mutex;
@@ -254,17 +254,14 @@ impl Aof {
     }
 }
 
-impl Node {
-    /// Changes the AOF's state. Turning it off fails the WAITAOF calls that wait for it.
-    pub fn set_aof_state(&self, state: AofState) {
-        self.ha.commit().set_aof_complete(state == AofState::On);
+impl Storage {
+    /// Changes the AOF's state. The caller answers the WAITAOF calls if that turns it off.
+    pub(crate) fn switch_aof(&self, state: AofState) {
+        self.base.ha.commit().set_aof_complete(state == AofState::On);
         let before = self.aof.state.swap(state as u8, AcqRel);
-        self.log.set_file_whole(state == AofState::On);
+        self.base.log.set_file_whole(state == AofState::On);
         if before == AofState::WaitRewrite as u8 && state == AofState::Off {
             self.base.resume_held();
-        }
-        if state == AofState::Off {
-            self.open_gate();
         }
     }
 
@@ -273,8 +270,8 @@ impl Node {
     pub fn timed_fsync<T>(&self, began_us: u64, fsync: impl FnOnce() -> T) -> T {
         let result = self.aof.while_syncing(|| self.base.timed(&["aof-fsync-always"], fsync));
         if !self.aof.is_rewriting()
-            && !self.persistence().is_saving()
-            && !self.persistence().is_transferring()
+            && !self.persistence.is_saving()
+            && !self.persistence.is_transferring()
         {
             let now = self.base.host.mono_us();
             lock(&self.aof.fsyncs).note(now, now - began_us);
@@ -291,7 +288,7 @@ impl Node {
     pub fn set_aof_error(&self, reason: Option<String>) -> bool {
         let (mut error, failed) = (lock(&self.aof.error), reason.is_some());
         *error = reason;
-        self.ha.commit().set_disk_failed(failed);
+        self.base.ha.commit().set_disk_failed(failed);
         self.aof.has_error.swap(failed, AcqRel) != failed
     }
 
@@ -305,30 +302,31 @@ impl Node {
 
     /// Drops the records that wait for a replica's AOF, which then needs a new base.
     pub fn abandon_aof(&self) {
-        self.set_aof_state(AofState::WaitRewrite);
-        self.log.restart_file();
-        self.aof.dropped_to.store(self.log.file_position(), Relaxed);
+        self.switch_aof(AofState::WaitRewrite);
+        self.base.log.restart_file();
+        self.aof.dropped_to.store(self.base.log.file_position(), Relaxed);
     }
 
     /// The AOF is fsynced up to this position and stream offset. The caller wakes gated workers after it has released
     /// the writer lock.
     pub fn note_fsynced(&self, position: u64, stream_offset: u64, commits: bool) {
-        self.log.note_synced(position, stream_offset);
-        self.ha.commit().set_fsynced(position, commits);
-        if self.ha.in_sync().awaits_fsync() && self.ha.is_replica() {
-            self.ha.repl().wake_driver();
+        self.base.log.note_synced(position, stream_offset);
+        self.base.ha.commit().set_fsynced(position, commits);
+        if self.base.ha.in_sync().awaits_fsync() && self.base.ha.is_replica() {
+            self.base.ha.repl().wake_driver();
         }
     }
 
     /// Bytes of the log that are not in the AOF yet.
     #[inline]
     pub fn file_lag(&self) -> u64 {
-        self.log.file_position().saturating_sub(self.ha.commit().written())
+        self.base.log.file_position().saturating_sub(self.base.ha.commit().written())
     }
 
     /// Bytes that wait in memory for the AOF.
     pub fn file_buffer_bytes(&self) -> u64 {
-        let since_drop = self.log.file_position().saturating_sub(self.aof.dropped_to.load(Relaxed));
+        let since_drop =
+            self.base.log.file_position().saturating_sub(self.aof.dropped_to.load(Relaxed));
         self.file_lag().min(since_drop)
     }
 
@@ -336,7 +334,7 @@ impl Node {
     #[inline]
     pub fn write_file(&self) {
         if self.aof.is_written_by_workers() && self.file_lag() > 0 {
-            self.data_host.iter().for_each(|host| host.write_file());
+            self.host.iter().for_each(|host| host.write_file());
         }
     }
 
@@ -345,7 +343,7 @@ impl Node {
         let always = self.base.settings.load().config.appendfsync == config::AppendFsync::Always;
         let by_workers = self.aof.state() == AofState::On && !always && !self.aof.is_stalled();
         self.aof.by_workers.store(by_workers, Release);
-        if self.ha.commit().align(always) {
+        if self.base.ha.commit().align(always) {
             self.base.wake_gated_workers();
         }
     }
@@ -353,7 +351,7 @@ impl Node {
     /// The same without that lock: the AOF thread is woken to repeat it.
     pub fn set_file_gate(&self) {
         self.align_file_gate();
-        self.data_host.iter().for_each(|host| host.wake_file());
+        self.host.iter().for_each(|host| host.wake_file());
     }
 
     /// Wakes the AOF thread if it sleeps while records are pending.
@@ -363,7 +361,7 @@ impl Node {
             && self.file_lag() > 0
             && self.aof.parked.swap(false, SeqCst)
         {
-            self.data_host.iter().for_each(|host| host.wake_file());
+            self.host.iter().for_each(|host| host.wake_file());
         }
     }
 }

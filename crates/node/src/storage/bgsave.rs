@@ -2,11 +2,8 @@
 //!
 //! That takes microseconds, unless the snapshot's thread is still at something else or a script holds a stripe.
 
-use crate::base::lock;
 use crate::base::mailbox::Message;
-use crate::exec::connection::BlockedOn;
-use crate::{After, Node, NodeCtx};
-use replication::Position;
+use crate::base::{Base, lock};
 use std::sync::Mutex;
 
 /// What came of asking for a background save.
@@ -28,27 +25,16 @@ impl DueSave {
         lock(&self.0).get_or_insert_default();
     }
 
-    /// Gives `answer` when the snapshot has begun; at once if none is due.
-    pub(crate) fn answer_when_begun(&self, cx: &mut NodeCtx<'_, '_>, answer: &str) -> After {
-        let mut due = lock(&self.0);
-        let Some(answers) = due.as_mut() else {
-            cx.reply.simple(answer);
-            return After::Done;
-        };
-        let (worker, session) = (cx.worker.index, &mut *cx.session);
-        let (client, ticket) = (session.id(), cx.node.blocking.new_ticket());
-        let (bytes, position) = (format!("+{answer}\r\n").into_bytes(), Position::START);
-        answers
-            .push((worker, Message::Unblock { client, ticket, bytes, position, refused: false }));
-        session.block(ticket, BlockedOn::Snapshot);
-        After::Blocked
+    /// Sends a worker this message when the snapshot has begun. False if none is due.
+    pub(crate) fn defer(&self, worker: usize, message: impl FnOnce() -> Message) -> bool {
+        lock(&self.0).as_mut().map(|answers| answers.push((worker, message()))).is_some()
     }
 
     /// The snapshot has its moment, or has failed before that.
-    pub fn note_begun(&self, node: &Node) {
+    pub fn note_begun(&self, base: &Base) {
         let answers = lock(&self.0).take();
         for (worker, answer) in answers.into_iter().flatten() {
-            node.base.tell_worker(worker, answer);
+            base.tell_worker(worker, answer);
         }
     }
 }

@@ -5,7 +5,7 @@
 //! waits for them a little. On a slow disk it waits for all of them. On a fast one it waits for two fifths: the others are
 //! served while the sync runs. A single writer, and writers that take their time, are never waited for.
 
-use crate::Node;
+use crate::storage::Storage;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
@@ -106,12 +106,12 @@ impl SyncGroup {
     }
 }
 
-impl Node {
+impl Storage {
     /// A connection's replies begin to wait for the file. `idle_us`: a clock that runs while its worker has nothing to do.
     #[inline]
     pub fn arrive_at_gate(&self, visit: &mut GateVisit, idle_us: u64) {
         if !self.aof.is_written_by_workers() && self.aof.group().arrive(visit, idle_us) {
-            self.data_host.iter().for_each(|host| host.wake_file());
+            self.host.iter().for_each(|host| host.wake_file());
         }
     }
 }

@@ -5,8 +5,8 @@ mod schedule;
 
 pub use schedule::Schedule;
 
-use crate::Node;
 use crate::base::lock;
+use crate::storage::Storage;
 use crate::storage::bgsave::DueSave;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
@@ -341,7 +341,7 @@ impl Persistence {
     }
 }
 
-impl Node {
+impl Storage {
     /// Changes since the last successful save.
     pub fn dirty_since_save(&self) -> u64 {
         self.base.dirty().saturating_sub(self.persistence.saves().dirty_at_save)

@@ -12,7 +12,7 @@ fn kit() -> Kit {
     });
     kit.node.log.open_file();
     kit.node.set_aof_state(AofState::On);
-    kit.node.set_file_gate();
+    kit.node.storage.set_file_gate();
     kit.line("ping");
     kit
 }
@@ -34,7 +34,7 @@ fn file(kit: &Kit) -> Vec<String> {
 
 fn synced(kit: &Kit) {
     let position = kit.node.log.file_position();
-    kit.node.note_fsynced(position, 0, true);
+    kit.node.storage.note_fsynced(position, 0, true);
     kit.node.base.wake_gated_workers();
 }
 
@@ -117,7 +117,7 @@ fn a_full_disk_refuses_writers_and_lets_readers_go_on() {
     let mut kit = kit();
     kit.line("set a 1");
     let mut wrote = kit.worker.take_dependence();
-    assert!(kit.node.set_aof_error(Some("No space left on device".into())));
+    assert!(kit.node.storage.set_aof_error(Some("No space left on device".into())));
     let refused = "-MISCONF Errors writing to the AOF file: No space left on device";
     kit.check(&[
         ("set b 1", refused),
@@ -128,7 +128,7 @@ fn a_full_disk_refuses_writers_and_lets_readers_go_on() {
     ]);
     assert!(!kit.node.ha().may_send(&mut wrote), "the writer's own reply still waits");
     assert!(kit.node.ha().may_send(&mut Dependency { read: wrote.write, ..Dependency::default() }));
-    assert!(kit.node.set_aof_error(None));
+    assert!(kit.node.storage.set_aof_error(None));
     kit.check(&[("set b 1", "+OK"), ("ping", "+PONG")]);
 }
 
@@ -158,10 +158,13 @@ fn sentinels_hear_of_a_disk_that_hangs() {
     let mut kit = kit();
     let refused =
         "-MISCONF The disk has not answered for seconds: writes wait for the append-only file.";
-    let faults: [fn(&crate::Node, bool); 2] = [crate::Node::set_aof_stalled, |node, on| {
-        node.aof.set_busy_since(on.into());
-        assert_eq!(node.aof.detect_hang(stdx::MonoMs(5000), 2000), Some(on));
-    }];
+    let faults: [fn(&crate::Node, bool); 2] = [
+        |node, on| node.storage.set_aof_stalled(on),
+        |node, on| {
+            node.storage.aof.set_busy_since(on.into());
+            assert_eq!(node.storage.aof.detect_hang(stdx::MonoMs(5000), 2000), Some(on));
+        },
+    ];
     for fault in faults {
         fault(&kit.node, true);
         kit.check(&[

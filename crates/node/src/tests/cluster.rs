@@ -350,7 +350,7 @@ fn keys_of_a_slot_that_was_taken_are_deleted() {
 #[test]
 fn a_node_that_loads_its_data_shows_the_cluster() {
     let mut kit = kit(TWO);
-    kit.node.begin_loading();
+    kit.node.storage.begin_loading();
     let loading = "-LOADING Redis is loading the dataset in memory";
     kit.check(&[("get bar", loading), ("cluster countkeysinslot 1", loading)]);
     assert!(kit.text("cluster nodes").contains("myself,master"));
@@ -360,7 +360,7 @@ fn a_node_that_loads_its_data_shows_the_cluster() {
 #[test]
 fn who_comes_during_a_short_load_waits_for_its_end() {
     let mut kit = Kit::default();
-    kit.node.begin_sync_load(kit.node.base.host.now(), 0, false, 100);
+    kit.node.storage.begin_sync_load(kit.node.base.host.now(), 0, false, 100);
     kit.check(&[("get k", "")]);
     assert_eq!(kit.next, crate::Next::Hold(crate::exec::connection::HoldReason::Loading));
     kit.advance(100);

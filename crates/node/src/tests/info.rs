@@ -242,8 +242,8 @@ fn which_looks_at_keys_count() {
 #[test]
 fn what_resetstat_sets_to_zero() {
     let mut kit = Kit::default();
-    (0..3).for_each(|_| kit.node.persistence.count_save());
-    kit.node.set_aof_stalled(true);
+    (0..3).for_each(|_| kit.node.storage.persistence.count_save());
+    kit.node.storage.set_aof_stalled(true);
     // More is in use than allowed.
     kit.line("config set maxmemory 1");
     kit.advance(20);
@@ -251,7 +251,7 @@ fn what_resetstat_sets_to_zero() {
     assert_eq!(figures(&mut kit, &exceeded), ["rdb_saves:3", "total_eviction_exceeded_time:20"]);
     kit.line("config resetstat");
     assert_eq!(figures(&mut kit, &exceeded), ["rdb_saves:0", "total_eviction_exceeded_time:0"]);
-    assert_eq!(kit.node.aof.stall_count(), 0);
+    assert_eq!(kit.node.storage.aof.stall_count(), 0);
 }
 
 #[test]
@@ -333,8 +333,8 @@ fn clients_and_memory() {
 #[test]
 fn loading_and_saving() {
     let mut kit = Kit::default();
-    let state = &kit.node.persistence;
-    kit.node.begin_loading();
+    let state = &kit.node.storage.persistence;
+    kit.node.storage.begin_loading();
     state.note_load_size(stdx::UnixMs((START - 9) * 1000), 1000);
     state.note_loaded_bytes(250);
     state.begin_bgsave(stdx::UnixMs((START - 3) * 1000));
@@ -360,7 +360,7 @@ fn loading_and_saving() {
 #[test]
 fn a_rewrite_shows_its_progress() {
     let mut kit = Kit::default();
-    let state = &kit.node.persistence;
+    let state = &kit.node.storage.persistence;
     state.begin_pass(0, 4);
     state.note_pass_keys(3);
     let text = kit.text("info persistence");

@@ -264,7 +264,7 @@ fn monitors_see_transactions() {
 #[test]
 fn events_of_the_latency_monitor() {
     let mut kit = Kit::new(|config| config.latency_monitor_threshold = 5);
-    kit.node.timed_file_write(|| kit.node.data_host().sleep_all(6_000));
+    kit.node.storage.timed_file_write(|| kit.node.data_host().sleep_all(6_000));
     kit.node.base.timed(&["aof-fsync-always"], || kit.node.data_host().sleep_all(4_000));
     let shown = kit.line("latency latest");
     assert!(shown.contains("aof-write ") && shown.contains("aof-write-alone "), "{shown}");

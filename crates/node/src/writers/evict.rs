@@ -159,7 +159,7 @@ impl Node {
 
     /// Bytes in use for a running snapshot alone.
     pub(crate) fn snapshot_memory(&self) -> u64 {
-        self.keyspace.snapshot_held() + self.persistence.pass_buffered()
+        self.keyspace.snapshot_held() + self.storage.persistence.pass_buffered()
     }
 
     /// Bytes that are held for replicas beyond the backlog, for the append-only file, and for a running snapshot: evicting
@@ -168,7 +168,7 @@ impl Node {
         let stats = self.log.stats();
         let beyond_backlog = stats.memory_bytes.saturating_sub(stats.size);
         beyond_backlog
-            .saturating_add(self.file_buffer_bytes())
+            .saturating_add(self.storage.file_buffer_bytes())
             .saturating_add(self.snapshot_memory())
     }
 
@@ -236,7 +236,7 @@ impl Node {
         let outcome = if excess == 0 {
             Outcome::Enough
         } else if config.maxmemory_policy == MaxmemoryPolicy::Noeviction
-            || self.persistence.is_loading()
+            || self.storage.persistence.is_loading()
         {
             Outcome::Nothing
         } else if self.ha.paused(now, true) {
@@ -288,7 +288,7 @@ impl Node {
         };
         drop(pool);
         if count > 0 {
-            self.wake_streams(usize::MAX);
+            self.storage.wake_streams(usize::MAX);
         }
         outcome
     }
@@ -318,7 +318,7 @@ impl Node {
         self.log_removal(victim.db, &victim.key, lazy, EventClass::EVICTED, "evicted");
         drop(held);
         if lazy && freed > 4096 {
-            self.free(vec![entry], Vec::new());
+            self.storage.free(vec![entry], Vec::new());
         }
         freed as u64
     }

@@ -92,7 +92,7 @@ impl Node {
             drop(held);
             if !removed.is_empty() {
                 self.end_waits_of_removed(&removed);
-                self.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
+                self.storage.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
             }
         }
     }
@@ -111,7 +111,7 @@ impl Node {
             self.log_expired(&removed);
             drop(held);
             self.end_waits_of_removed(&removed);
-            self.free(removed.map(|(_, entry)| entry).into(), Vec::new());
+            self.storage.free(removed.map(|(_, entry)| entry).into(), Vec::new());
         }
     }
 
@@ -120,7 +120,7 @@ impl Node {
             && !self.base.is_cron_paused()
             && !self.ha.is_replica()
             && !self.ha.in_sync().is_waking()
-            && !self.persistence.is_loading()
+            && !self.storage.persistence.is_loading()
             && !self.ha.paused(now, true)
     }
 
@@ -140,7 +140,7 @@ impl Node {
             self.log_expired(&removed);
             held.hand_on();
             self.end_waits_of_removed(&removed);
-            self.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
+            self.storage.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
             more
         });
         found

@@ -86,9 +86,9 @@ impl ImportApplier {
     /// Replicas, the file and the heap get their share.
     fn pass_on(&self, node: &Node, worker: &mut Worker) {
         worker.begin_turn();
-        node.write_file();
+        node.storage.write_file();
         if std::mem::take(&mut worker.log_grew) {
-            node.wake_streams(usize::MAX);
+            node.storage.wake_streams(usize::MAX);
         }
     }
 }

@@ -49,7 +49,7 @@ impl ReadNotes {
             let mut ping = Vec::new();
             resp::encode_command(&mut ping, &[b"PING", &[PREFIX, &notes].concat()[..]]);
             node.ha.repl().master().append_message(&ping);
-            node.wake_streams(usize::MAX);
+            node.storage.wake_streams(usize::MAX);
         }
         self.offset = node.log.offset();
     }

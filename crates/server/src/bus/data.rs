@@ -32,7 +32,7 @@ pub fn run(shared: &Arc<Shared>, orders: &Receiver<Order>, waker: &Waker) {
         match order {
             Order::Do(output) => {
                 // The role must not change under data that are being loaded.
-                while node.persistence().is_loading() {
+                while node.storage.persistence.is_loading() {
                     os::thread::sleep(LOOK);
                 }
                 act(shared, output);
@@ -89,7 +89,7 @@ fn empty(node: &Node) {
         node.ha().become_master();
         node.log_emptied();
     });
-    node.free(Vec::new(), tables);
+    node.storage.free(Vec::new(), tables);
     node.end_all_waits();
     node.lead_in_cluster();
     node.base.forget_history();

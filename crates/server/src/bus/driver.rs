@@ -236,7 +236,7 @@ impl Driver {
         });
         if due {
             let trouble = self.watch.trouble(&self.shared);
-            let has_disk_error = node.aof().error().is_some();
+            let has_disk_error = node.storage.aof.error().is_some();
             node.drive_cluster(|machine, now| {
                 machine.set_facts(facts);
                 machine.set_disk_error(has_disk_error);

@@ -345,7 +345,7 @@ impl<'a> Import<'a> {
             let (mut left, mut progress_at) = (missing(), begun);
             if left > 0 {
                 node.log.append_getack();
-                node.wake_streams(usize::MAX);
+                node.storage.wake_streams(usize::MAX);
             }
             while left > 0 {
                 if progress_at.elapsed() > NO_PROGRESS {
@@ -408,7 +408,7 @@ impl<'a> Import<'a> {
             if begun.elapsed() > REPLICAS {
                 return Err("the replicas or the disk of this node are too slow".into());
             }
-            node.write_file();
+            node.storage.write_file();
             sleep(LOOK / 4);
         }
         self.link.say("claiming");
@@ -533,7 +533,8 @@ impl<'a> Import<'a> {
     /// The source is going to delete its keys: where there is to be an append-only file, it has to hold them.
     fn check_file(&self) -> Result<(), String> {
         let node = self.link.node();
-        let is_in_order = node.aof().state() == AofState::On && node.aof().error().is_none();
+        let is_in_order =
+            node.storage.aof.state() == AofState::On && node.storage.aof.error().is_none();
         match is_in_order || !node.base.settings().config.appendonly {
             true => Ok(()),
             false => {
@@ -547,7 +548,7 @@ impl<'a> Import<'a> {
         let node = self.link.node();
         let (offset, file) = (node.log.offset(), node.log.file_position());
         node.log.append_getack();
-        node.wake_streams(usize::MAX);
+        node.storage.wake_streams(usize::MAX);
         let synced = || {
             node.data_host().write_file();
             self.check_file().is_ok() && node.ha.commit().committed() >= file

@@ -68,7 +68,7 @@ impl Fetcher {
         state.observe(&layout, node.base.now().mono());
         // The role is read first: a replica that was ready is not yet a master that serves.
         let is_master = !node.ha.is_replica();
-        let is_ready = !node.persistence().is_loading() && node.has_shard_settings();
+        let is_ready = !node.storage.persistence.is_loading() && node.has_shard_settings();
         let own = if is_ready && is_master {
             self.commit(node, &layout)
         } else {

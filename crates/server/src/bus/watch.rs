@@ -50,11 +50,14 @@ impl Watch {
         );
         self.busy_since = self.busy_since.or(Some(now)).filter(|_| is_busy);
         let needs_rdb = config.stop_writes_on_bgsave_error && !config.save.is_empty();
-        if node.persistence().is_loading() {
+        if node.storage.persistence.is_loading() {
             Some("it is loading its data")
-        } else if node.aof().error().is_some() || node.aof().is_stalled() || node.aof().hangs() {
+        } else if node.storage.aof.error().is_some()
+            || node.storage.aof.is_stalled()
+            || node.storage.aof.hangs()
+        {
             Some("the AOF cannot be written")
-        } else if needs_rdb && node.persistence().bgsave_failed() {
+        } else if needs_rdb && node.storage.persistence.bgsave_failed() {
             Some("the RDB cannot be written")
         } else if node.ha.in_sync().is_on() && node.drive_cluster(|it, _| it.has_unsaved_slots()) {
             Some("nodes.conf cannot be written")

@@ -63,7 +63,8 @@ impl SyncedFile {
         let file = stream_of(node).create(path)?;
         // Some file systems report no free space although writes succeed.
         let free = node
-            .aof()
+            .storage
+            .aof
             .free_space()
             .and_then(|_| sys::free_bytes_at(path).ok())
             .filter(|free| *free > 0);

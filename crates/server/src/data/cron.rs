@@ -104,7 +104,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         if has_new_role || (was_replica && is_due) {
             node.expire_own_times();
         }
-        if schedule.flush_save_is_due(node) {
+        if schedule.flush_save_is_due(&node.storage) {
             tools.snapshot(Job::Emptied);
         }
         tools.aof.watch(node);
@@ -118,7 +118,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         }
         if round.is_multiple_of(20) {
             read_notes.send(node);
-            node.backup_status();
+            node.storage.backup_status();
         }
         if round.is_multiple_of(4) {
             node.sample_rates();
@@ -133,10 +133,10 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
             rate(node, tools, &mut rated_as_replica);
         }
         if round.is_multiple_of(8) {
-            if schedule.bgsave_is_due(node) {
+            if schedule.bgsave_is_due(&node.storage) {
                 tools.start_bgsave();
             }
-            if schedule.rewrite_is_due(node) {
+            if schedule.rewrite_is_due(&node.storage) {
                 tools.start_rewrite();
             }
             node.log.trim();

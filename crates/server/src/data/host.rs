@@ -139,14 +139,14 @@ impl Tools {
     pub(super) fn save_and_wait(&self) -> Result<(), String> {
         let node = &self.shared().node;
         let (answer, done) = channel();
-        let reader_waits = node.persistence().reader_waits();
+        let reader_waits = node.storage.persistence.reader_waits();
         self.snapshot(Job::Wait(answer));
         while !node.scripts().is_busy() {
             match done.recv_timeout(Duration::from_millis(100)) {
                 Err(RecvTimeoutError::Timeout) => {}
                 saved => return saved.unwrap_or_else(|_| Err(NO_SNAPSHOTS.into())),
             }
-            if node.persistence().reader_waits() != reader_waits {
+            if node.storage.persistence.reader_waits() != reader_waits {
                 return Err(SAVING.into());
             }
         }
@@ -169,7 +169,7 @@ impl Tools {
                 return Some(Ok(()));
             };
             let snapshots = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
-            self.shared().node.persistence().cancel_snapshots(true);
+            self.shared().node.storage.persistence.cancel_snapshots(true);
             let _ = snapshots.send(Job::Last(save, answer));
         }
         let gone = || Some(Err(NO_SNAPSHOTS.into()));
@@ -186,7 +186,7 @@ impl Tools {
     /// Begins a background save, also for who has scheduled one. False if one runs.
     pub fn start_bgsave(&self) -> bool {
         let node = &self.shared().node;
-        if !node.persistence().begin_bgsave(node.base.now().unix()) {
+        if !node.storage.persistence.begin_bgsave(node.base.now().unix()) {
             return false;
         }
         self.snapshot(Job::Background);
@@ -253,14 +253,14 @@ impl StorageHost for ProcessHost {
 
     fn bgsave(&self, schedule: bool) -> Result<Bgsave, String> {
         let node = &self.0.shared().node;
-        if node.persistence().is_saving() {
+        if node.storage.persistence.is_saving() {
             return Err(SAVING.into());
         }
         if self.0.aof.has_wanted_rewrite(node) {
             if !schedule {
                 return Err("ERR Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order to schedule a BGSAVE whenever possible.".into());
             }
-            node.persistence().schedule_bgsave();
+            node.storage.persistence.schedule_bgsave();
             return Ok(Bgsave::Scheduled);
         }
         if self.0.start_bgsave() { Ok(Bgsave::Started) } else { Err(SAVING.into()) }
@@ -360,7 +360,7 @@ impl PeerHost for ProcessHost {
     }
 
     fn export_slots(&self, export: Arc<Export>) {
-        self.0.shared().node.persistence().begin_transfer();
+        self.0.shared().node.storage.persistence.begin_transfer();
         self.0.snapshot(Job::Slots(export));
     }
 
@@ -382,8 +382,8 @@ impl DebugHost for ProcessHost {
             self.save()?;
         }
         let _apart =
-            node.persistence().reload_lock().write().unwrap_or_else(PoisonError::into_inner);
-        node.begin_loading();
+            node.storage.persistence.reload_lock().write().unwrap_or_else(PoisonError::into_inner);
+        node.storage.begin_loading();
         // The old data go when the file has told what it is: what is no RDB costs nothing.
         let begun = Cell::new(false);
         let begin = |_: &LoadReport| {
@@ -410,18 +410,18 @@ impl DebugHost for ProcessHost {
                 runtime::end_and_park(1);
             }
         }
-        node.persistence().end_loading();
+        node.storage.persistence.end_loading();
         result.map(drop).map_err(|_| RELOAD_FAILED.into())
     }
 
     fn load_aof(&self) -> Result<(), String> {
         let node = &self.0.shared().node;
-        if node.aof().state() == AofState::On {
+        if node.storage.aof.state() == AofState::On {
             self.0.aof.sync_and_wait().map_err(|why| format!("ERR {why}"))?;
         }
         let _apart =
-            node.persistence().reload_lock().write().unwrap_or_else(PoisonError::into_inner);
-        node.begin_loading();
+            node.storage.persistence.reload_lock().write().unwrap_or_else(PoisonError::into_inner);
+        node.storage.begin_loading();
         load::flush_all(node);
         // The counters of the link's worker are borrowed; it has nothing to do while this runs.
         let mut worker = Worker::new(node, node.base.workers(), node.base.host.mono_us());
@@ -435,8 +435,8 @@ impl DebugHost for ProcessHost {
             crate::log::write(WARNING, &why);
             runtime::end_and_park(1);
         }
-        node.mark_clean();
-        node.persistence().end_loading();
+        node.storage.mark_clean();
+        node.storage.persistence.end_loading();
         crate::log::write(WARNING, "Append Only File loaded by DEBUG LOADAOF");
         Ok(())
     }
@@ -487,7 +487,7 @@ impl ReplicationHost for ReplicationDriver {
         filter: RdbFilter,
         conns: Vec<ConnId>,
     ) {
-        self.0.shared().node.persistence().begin_transfer();
+        self.0.shared().node.storage.persistence.begin_transfer();
         self.0.snapshot(Job::Replicas { job, transport, filter, conns });
     }
 

@@ -575,7 +575,7 @@ impl LinkDriver {
         self.begin_aof_again(node, false);
         if self.worker.log_grew {
             self.worker.log_grew = false;
-            node.wake_streams(usize::MAX);
+            node.storage.wake_streams(usize::MAX);
         }
     }
 }

@@ -123,7 +123,7 @@ pub fn load_front<R: Read>(
     if let Some(what) = reader.module_data() {
         crate::log::warning(&format!("The RDB has {what}. Only the keys are loaded."));
     }
-    node.persistence().note_loaded_keys(report.keys, report.expired);
+    node.storage.persistence.note_loaded_keys(report.keys, report.expired);
     Ok((report, reader))
 }
 
@@ -200,12 +200,12 @@ fn read<R: Read>(
     };
     let (mut report, mut db) = (LoadReport::default(), 0usize);
     let mut header = how.header;
-    node.persistence().note_rdb_used_memory(0);
+    node.storage.persistence.note_rdb_used_memory(0);
     loop {
         let offset = reader.offset();
         if report.keys % 1024 == 0 {
-            node.persistence().note_loaded_bytes(how.done_before + offset);
-            node.persistence().note_loaded_keys(report.keys, report.expired);
+            node.storage.persistence.note_loaded_bytes(how.done_before + offset);
+            node.storage.persistence.note_loaded_keys(report.keys, report.expired);
         }
         let event = reader.next_event().map_err(|error| error.to_string())?;
         if !matches!(event, Event::Aux { .. })
@@ -215,7 +215,7 @@ fn read<R: Read>(
         }
         match event {
             Event::Aux { name: b"used-mem", value } => {
-                node.persistence().note_rdb_used_memory(stdx::parse_u64(value).unwrap_or(0));
+                node.storage.persistence.note_rdb_used_memory(stdx::parse_u64(value).unwrap_or(0));
             }
             Event::Aux { name, value } => note_aux(&mut report, name, value),
             Event::SelectDb(index) => db = database(node, index, reader.offset())?,
@@ -264,7 +264,7 @@ fn read<R: Read>(
                 report.keys += 1;
                 if delay_load(node, report.keys) {
                     let done = how.done_before + reader.offset();
-                    node.persistence().note_loaded_bytes(done);
+                    node.storage.persistence.note_loaded_bytes(done);
                 }
             }
             Event::Eof { .. } => return Ok(report),
@@ -326,7 +326,7 @@ fn note_aux(report: &mut LoadReport, name: &[u8], value: &[u8]) {
 
 /// Empties all databases; the tables are freed elsewhere.
 pub fn flush_all(node: &Node) {
-    node.free(Vec::new(), take_all(node));
+    node.storage.free(Vec::new(), take_all(node));
 }
 
 /// Empties all databases, and returns their tables.

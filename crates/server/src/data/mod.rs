@@ -114,7 +114,7 @@ impl Server {
 
     /// Returns when the AOF, if there is one, has the whole log on disk.
     pub fn flush_aof(&self) -> Result<(), String> {
-        match self.node().aof().state() {
+        match self.node().storage.aof.state() {
             node::AofState::Off => Ok(()),
             node::AofState::On => self.tools.aof.sync_and_wait(),
             _ => Err("its first rewrite has not ended".into()),
@@ -309,7 +309,7 @@ fn build(
         }
     })?;
     // First of all: until it is over, the cluster changes no role.
-    node.begin_loading();
+    node.storage.begin_loading();
     if let Some(bus) = bus {
         bus.spawn(&shared)?;
     }
@@ -400,10 +400,10 @@ impl Startup {
         }
         // Loading is no traffic; errors in it count.
         node.base.stats.reset_traffic();
-        node.mark_started();
+        node.storage.mark_started();
         // The commands of an append-only file are changes that the RDB may lack: save points count them, as in Redis.
         if chain.is_none() {
-            node.mark_clean();
+            node.storage.mark_clean();
         }
         let stream_db = restored.as_ref().map_or(0, |restored| restored.stream_db as usize);
         if let Some(mut restored) = restored.filter(|_| config.replicaof.is_some()) {
@@ -452,7 +452,7 @@ impl Startup {
             }
         })?;
         node.ha().role_input(role::Input::Loaded { has_keys: node.keyspace.key_count() > 0 });
-        node.persistence().end_loading();
+        node.storage.persistence.end_loading();
         announce_ready(config);
         Ok(())
     }

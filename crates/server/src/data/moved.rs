@@ -48,7 +48,7 @@ pub fn connect(shared: &Shared, peer: &Endpoint) -> std::io::Result<(net::Client
 fn claimed_offset(node: &node::Node, config: &config::Config) -> u64 {
     let is_fit = !config.is_cache()
         && (config.replica_priority != 0 || !node.ha.is_replica())
-        && !node.persistence().is_loading()
+        && !node.storage.persistence.is_loading()
         && node.keyspace.key_count() > 0;
     if is_fit { node.log.offset() } else { 0 }
 }

@@ -70,7 +70,7 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
         wants_handover: config.shutdown_handover,
         timeout_ms: u64::from(config.shutdown_timeout) * 1000,
         is_obstructed: tools.awaits_first_aof(how) || node.scripts().is_busy(),
-        save_secs: node.persistence().last_bgsave_secs().filter(|_| saves),
+        save_secs: node.storage.persistence.last_bgsave_secs().filter(|_| saves),
     };
     let plan = ShutdownPlan::new(mono(), facts);
     plan.warning().inspect(|text| crate::log::warning(text));
@@ -139,7 +139,7 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
     if let Some(stopped) = stopped {
         // The last fsync may have repaired the AOF. A faulty one gives way only to an RDB that was saved in its place.
         let is_in_aof = has_whole_aof(node)
-            || (node.aof().state() == node::AofState::On && !wants_save(tools, how));
+            || (node.storage.aof.state() == node::AofState::On && !wants_save(tools, how));
         // The state file now says that this process has acknowledged its last write.
         stopped.record(node, is_in_aof);
     }
@@ -206,7 +206,7 @@ fn report_replicas(tools: &Tools) {
 /// Brings the append-only file and the RDB into their last state. False: the server must stay up.
 fn finish_files(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> bool {
     let shared = tools.shared();
-    let aof = shared.node.aof();
+    let aof = &shared.node.storage.aof;
     // Snapshots in progress end here, also where nothing is saved: they must leave no half files, and the append-only
     // file has to hear what became of its rewrite before it is closed. Not so the rewrite for which the end is refused.
     if !tools.awaits_first_aof(how) {
@@ -226,7 +226,7 @@ fn wants_save(tools: &Tools, how: ShutdownHow) -> bool {
 
 /// Whether the AOF has all data: it has its base, and no write to it is failing.
 fn has_whole_aof(node: &Node) -> bool {
-    node.aof().state() == node::AofState::On && node.aof().error().is_none()
+    node.storage.aof.state() == node::AofState::On && node.storage.aof.error().is_none()
 }
 
 /// Redis with the same settings would not load an AOF that nobody has asked for, so that does not replace the RDB.
@@ -294,8 +294,8 @@ fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> 
 /// An end without a save may have given up the save of a FLUSHALL. What that has removed must not come back.
 fn save_flush(tools: &Tools, number: u64, limit: Duration) {
     let node = &tools.shared().node;
-    let is_due = node.persistence().has_unsaved_flush();
-    if !is_due || node.scripts().is_busy() || node.persistence().is_loading() {
+    let is_due = node.storage.persistence.has_unsaved_flush();
+    if !is_due || node.scripts().is_busy() || node.storage.persistence.is_loading() {
         return;
     }
     crate::log::write(
@@ -329,7 +329,7 @@ pub fn on_signal(tools: &Arc<Tools>, by: Cause) {
         Routine::Always,
         &format!("Received {name} scheduling shutdown..."),
     );
-    if node.persistence().is_loading() {
+    if node.storage.persistence.is_loading() {
         crate::log::write(WARNING, "Received shutdown signal during loading, scheduling shutdown.");
     }
     begin_for(tools, how_of(flags), by);

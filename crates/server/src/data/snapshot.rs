@@ -106,7 +106,7 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
             Job::Emptied => save_emptied(&shared.node, tools),
             Job::Wait(answer) => save_for(&shared.node, tools, &answer),
             Job::Last(save, answer) => {
-                shared.node.persistence().cancel_snapshots(false);
+                shared.node.storage.persistence.cancel_snapshots(false);
                 if save {
                     save_for(&shared.node, tools, &answer);
                 } else {
@@ -118,11 +118,11 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
             Job::Copy(path, answer) => _ = answer.send(limited::save(&shared.node, &path)),
             Job::Slots(export) => {
                 export::run(&shared.node, &export);
-                shared.node.persistence().end_transfer();
+                shared.node.storage.persistence.end_transfer();
             }
             Job::Replicas { job, transport, filter, conns } => {
                 replicas::run(shared, job, transport, filter, &conns, aborted);
-                shared.node.persistence().end_transfer();
+                shared.node.storage.persistence.end_transfer();
             }
         }
     }
@@ -139,7 +139,7 @@ fn save_for(node: &Node, tools: &Tools, answer: &Sender<Result<(), String>>) {
 
 /// The save that a FLUSHALL is owed, unless the command's own has done it meanwhile.
 fn save_emptied(node: &Node, tools: &Tools) {
-    let state = node.persistence();
+    let state = &node.storage.persistence;
     let start = state.save_start();
     if state.has_unsaved_flush()
         && let Err(why) = save_to_file(node, tools)
@@ -155,7 +155,7 @@ fn save_emptied(node: &Node, tools: &Tools) {
 /// Replaces the RDB by one that has only the functions. That needs no pass, so any thread can do it after a FLUSHALL. The flush is
 /// still owed its save, which adds the keys that were written since.
 pub fn save_without_keys(node: &Node, tools: &Tools) {
-    let (config, state) = (&node.base.shared_settings().config, node.persistence());
+    let (config, state) = (&node.base.shared_settings().config, &node.storage.persistence);
     let temp = os::folder().join(format!(
         "temp-flush-{:x}-{}.rdb",
         super::random_seed(),
@@ -187,16 +187,17 @@ pub fn save_without_keys(node: &Node, tools: &Tools) {
 }
 
 fn background(node: &Node, tools: &Tools) {
-    let state = node.persistence();
+    let state = &node.storage.persistence;
     let started = node.base.now();
     crate::log::write(NOTICE, "Background saving started");
     // What FLUSHALL has removed since is not to be in a file.
     let start = state.save_start();
     let is_void = || state.flushed_since(start) || state.replaced_since(start);
-    let result =
-        save_unless(node, tools, Wanted::SomeDay, &is_void, &|| state.due_save().note_begun(node));
+    let result = save_unless(node, tools, Wanted::SomeDay, &is_void, &|| {
+        state.due_save().note_begun(&node.base)
+    });
     // It may have failed before its cut.
-    state.due_save().note_begun(node);
+    state.due_save().note_begun(&node.base);
     let secs = (node.base.now().mono_us - started.mono_us) / 1_000_000;
     let given_up = result.is_err() && (state.snapshots_cancelled() || is_void());
     match &result {
@@ -218,8 +219,8 @@ pub fn save_to_file(node: &Node, tools: &Tools) -> Result<(), String> {
 
 /// Tells whether the data of this moment were given up for a master's, whose file they must not replace.
 pub fn watch_for_full_sync(node: &Node) -> impl Fn() -> bool {
-    let start = node.persistence().save_start();
-    move || node.persistence().replaced_since(start)
+    let start = node.storage.persistence.save_start();
+    move || node.storage.persistence.replaced_since(start)
 }
 
 /// `begun` is called behind the cut.
@@ -235,7 +236,7 @@ fn save_unless(
     let folder = os::folder();
     let path = folder.join(settings.config.dbfilename.as_path());
     let temp = folder.join(temp_file());
-    let state = node.persistence();
+    let state = &node.storage.persistence;
     let start = state.save_start();
     let result = write_file(node, &temp, wanted, is_void, begun).and_then(|dirty| {
         let rename = || match is_void() {
@@ -283,15 +284,15 @@ fn write_file(
 fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     let rdb = node.base.settings().config.aof_use_rdb_preamble;
     let temp = Files::new(&node.base.settings().config).temp_base();
-    let due = node.persistence().due_rewrite();
+    let due = node.storage.persistence.due_rewrite();
     let mut cut = || {
-        due.note_begun(node);
-        if node.persistence().is_loading() {
+        due.note_begun(&node.base);
+        if node.storage.persistence.is_loading() {
             // A full sync calls a rewrite off only if the file was on when its load began.
             control.call_off();
             return None;
         }
-        if node.aof().state() == AofState::Off {
+        if node.storage.aof.state() == AofState::Off {
             // Nothing is recorded, and the base stands for itself.
             return None;
         }
@@ -309,7 +310,7 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
         .map_err(io::Error::other)
         .and_then(|id| write_base(node, &temp, rdb, id, &give_up, &mut cut));
     // It may have failed before its cut.
-    due.note_begun(node);
+    due.note_begun(&node.base);
     let result = match result {
         Ok(()) => {
             crate::log::routine(
@@ -395,7 +396,7 @@ fn write_commands(
 /// `at_cut` is called under all stripes.
 fn begin_pass(node: &Node, slots: Option<&SlotBits>, encoder: PassEncoder, at_cut: impl FnOnce()) {
     let _no_reload =
-        node.persistence().reload_lock().read().unwrap_or_else(PoisonError::into_inner);
+        node.storage.persistence.reload_lock().read().unwrap_or_else(PoisonError::into_inner);
     let since = Instant::now();
     let begun = node.keyspace.begin_pass(slots, encoder, at_cut);
     assert!(begun, "one thread makes all passes");
@@ -404,7 +405,7 @@ fn begin_pass(node: &Node, slots: Option<&SlotBits>, encoder: PassEncoder, at_cu
 
 /// A thread of the pass has held a stripe since then.
 fn note_lock(node: &Node, since: Instant) {
-    node.persistence().note_pass_lock(since.elapsed().as_micros() as u64);
+    node.storage.persistence.note_pass_lock(since.elapsed().as_micros() as u64);
 }
 
 struct CommandSink {
@@ -622,7 +623,8 @@ const STREAM_END_MAX: u64 = 16 << 20;
 fn stream_before(node: &Node, offset: u64) -> Option<Vec<Chunk>> {
     let stats = node.log.stats();
     let wanted = stats.size.max(stats.kept_for_archive().unwrap_or(0));
-    let most = wanted.min(STREAM_END_MAX).min(node.aof().free_space().unwrap_or(u64::MAX) / 32);
+    let most =
+        wanted.min(STREAM_END_MAX).min(node.storage.aof.free_space().unwrap_or(u64::MAX) / 32);
     let from = offset.saturating_sub(most).max(stats.first_byte_offset.checked_sub(1)?);
     let mut cursor = node.log.cursor_at(from)?;
     let mut left = usize::try_from(offset.checked_sub(from)?).ok()?;

@@ -461,7 +461,8 @@ fn load_data(node: &Node, config: &Config, is_machine: bool) -> Result<Option<Re
         }
     };
     let started = Instant::now();
-    node.persistence()
+    node.storage
+        .persistence
         .note_load_size(node.base.now().unix(), file.metadata().map_or(0, |meta| meta.len()));
     // A master's history goes on from where the file ends, and the removals of expired keys are the
     // first that happens in it.

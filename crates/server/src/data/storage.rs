@@ -24,14 +24,14 @@ pub struct Storage {
 /// Looks at the disk, saves a lost RDB again, and deletes one that is no longer needed.
 pub fn tend(tools: &Tools) -> Storage {
     let node = &tools.shared().node;
-    let (config, saves) = (&node.base.shared_settings().config, node.persistence());
+    let (config, saves) = (&node.base.shared_settings().config, &node.storage.persistence);
     let files = Files::new(config);
     let unfinished = size_of(&files.temp_base());
     let free_bytes = os::sys::free_bytes_at(&files.dir)
         .or_else(|_| os::sys::free_bytes_here())
         .ok()
         .map(|free| free.saturating_add(unfinished));
-    free_bytes.into_iter().for_each(|free| node.aof().note_free_space(free));
+    free_bytes.into_iter().for_each(|free| node.storage.aof.note_free_space(free));
 
     let finding = tools.rdb.check();
     let lacks_rdb = !config.appendonly
@@ -43,7 +43,7 @@ pub fn tend(tools: &Tools) -> Storage {
     // Until then, a restart may need the RDB to prove that this node has every write.
     let counts = || node.ha().status().in_sync_mode().is_none_or(|sync| sync.is_member);
     if finding == Finding::Spare
-        && node.aof().state() == AofState::On
+        && node.storage.aof.state() == AofState::On
         && config.save.is_empty()
         && counts()
     {

@@ -164,7 +164,7 @@ pub struct Stopped {
 impl Stopped {
     /// `None` unless the node is in sync mode or a master that has left it, and nothing can change its data any more.
     pub fn note(node: &Node) -> Option<Stopped> {
-        let is_still = !node.scripts().is_busy() && !node.persistence().is_loading();
+        let is_still = !node.scripts().is_busy() && !node.storage.persistence.is_loading();
         let is_asked = node.ha.in_sync().is_on() || node.ha().has_left_sync();
         (is_asked && is_still).then(|| Stopped {
             dirty: node.base.dirty(),
@@ -180,7 +180,7 @@ impl Stopped {
 
     /// Records where a complete file must end. The next start compares that with what it loads, so a failed save is noticed.
     pub fn record(self, node: &Node, has_aof: bool) {
-        let is_written = node.file_lag() == 0 && node.aof().error().is_none();
+        let is_written = node.storage.file_lag() == 0 && node.storage.aof.error().is_none();
         if (node.base.dirty(), node.ha.repl().link().incarnation())
             != (self.dirty, self.incarnation)
             || (has_aof && !is_written)

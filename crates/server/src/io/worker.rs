@@ -439,7 +439,7 @@ impl EventLoop {
         }
         self.run_round();
         // Before anything else that this turn of the loop has to do.
-        if self.shared.node.aof().is_written_by_workers() {
+        if self.shared.node.storage.aof.is_written_by_workers() {
             self.settle_gate();
         }
         for at in accept {

@@ -292,7 +292,7 @@ impl Follower {
                 .map(|it| it.0)
                 .collect(),
             have_others_arrived: views().all(|(_, view)| view.has_arrived),
-            position: (!node.persistence().is_loading()).then(|| position_of(node)),
+            position: (!node.storage.persistence.is_loading()).then(|| position_of(node)),
             incarnation: node.ha.repl().link().incarnation(),
             is_linked: node.ha.repl().is_link_up(),
             settled: is_settled.then_some(self.route),
@@ -415,7 +415,7 @@ impl Follower {
             .last_order
             .as_ref()
             .is_some_and(|(last, at)| *last == wanted && now.since(*at) < PERIOD_MS);
-        if !is_early && !self.orders.is_busy() && !self.node().persistence().is_loading() {
+        if !is_early && !self.orders.is_busy() && !self.node().storage.persistence.is_loading() {
             self.last_order = Some((wanted.clone(), now));
             self.orders.send(
                 crate::file::login(formation.saved()),

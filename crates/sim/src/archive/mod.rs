@@ -117,7 +117,7 @@ impl World {
     /// Asks a machine for a rewrite, if it runs.
     fn rewrite_aof(&self, host: HostId) {
         let node = self.sim.inspect(host, Service::node).flatten();
-        node.inspect(|node| node.aof().schedule_rewrite(true));
+        node.inspect(|node| node.storage.aof.schedule_rewrite(true));
     }
 
     /// Returns once each of these machines has finished a rewrite.

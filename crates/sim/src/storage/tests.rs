@@ -104,7 +104,7 @@ fn a_file_that_is_turned_on_has_what_was_answered_before() {
             world.must(0, &["CONFIG", "SET", "appendonly", "yes"]);
             let in_force = |world: &World| {
                 world.node(0, |node| {
-                    node.aof().state() == AofState::On && !node.aof().is_rewriting()
+                    node.storage.aof.state() == AofState::On && !node.storage.aof.is_rewriting()
                 }) == Some(true)
             };
             assert!(world.run_until(30_000, in_force), "{}", world.log_text());
@@ -123,8 +123,9 @@ fn a_file_that_is_turned_on_has_what_was_answered_before() {
 fn a_failed_sync_refuses_writers_until_the_file_is_replaced() {
     let config = "appendonly yes\nappendfsync everysec";
     let mut world = started(options(17, 1, config, Promise::Everysec));
-    let refuses = |world: &World| world.node(0, |node| node.aof().error().is_some()) == Some(true);
-    let base = world.node(0, |node| node.aof().rewrite_count());
+    let refuses =
+        |world: &World| world.node(0, |node| node.storage.aof.error().is_some()) == Some(true);
+    let base = world.node(0, |node| node.storage.aof.rewrite_count());
     let until = world.now_us() + 5_000_000;
     world.disk(0, until, |faults| faults.sync_fails = true);
     assert!(world.run_until(5000, refuses), "a sync each second");
@@ -132,9 +133,9 @@ fn a_failed_sync_refuses_writers_until_the_file_is_replaced() {
     let now = world.now_us();
     world.disk(0, now, |faults| faults.sync_fails = false);
     world.run_us(100_000);
-    assert!(refuses(&world) || world.node(0, |n| n.aof().rewrite_count()) > base);
+    assert!(refuses(&world) || world.node(0, |n| n.storage.aof.rewrite_count()) > base);
     assert!(world.run_until(120_000, |world| !refuses(world)), "{}", world.log_text());
-    assert!(world.node(0, |node| node.aof().rewrite_count()) > base);
+    assert!(world.node(0, |node| node.storage.aof.rewrite_count()) > base);
     let writes = |world: &Storage| world.clients().iter().map(|client| client.writes).sum::<u64>();
     let before = writes(&world);
     world.run_us(4_000_000);
@@ -147,7 +148,8 @@ fn a_failed_sync_refuses_writers_until_the_file_is_replaced() {
 #[test]
 fn what_a_failed_sync_has_lost_is_no_ground_to_build_on() {
     let mut world = started(options(18, 1, ALWAYS, Promise::Always));
-    let refuses = |world: &World| world.node(0, |node| node.aof().error().is_some()) == Some(true);
+    let refuses =
+        |world: &World| world.node(0, |node| node.storage.aof.error().is_some()) == Some(true);
     let until = world.now_us() + 5_000_000;
     world.disk(0, until, |faults| faults.sync_fails = true);
     assert!(world.run_until(5000, refuses), "every write is synced");

@@ -56,7 +56,7 @@ impl World {
     /// True if the node has taken up its role and is not loading.
     pub fn is_loaded(&self, host: HostId) -> bool {
         self.machines[host].transitions.iter().any(|(_, count)| *count > 0)
-            && self.node(host, |node| !node.persistence().is_loading()) == Some(true)
+            && self.node(host, |node| !node.storage.persistence.is_loading()) == Some(true)
     }
 
     /// True if the node has loaded and considers itself a master.

@@ -98,14 +98,14 @@ pub(super) fn append(node: &Node, targets: Targets, words: &[&[u8]]) {
     if node.records() {
         let mut command = Vec::new();
         resp::encode_command(&mut command, words);
-        crate::storage::backup::mark_time(node, node.base.now().unix());
+        node.storage.mark_time(node.base.now().unix());
         let end = node.log.append(&AppendRecord::new(&[Part {
             db: None,
             targets,
             ..Part::new(0, &command, 1)
         }]));
         node.ha.in_sync().stamps().raise_all(end.stream_offset());
-        node.wake_streams(usize::MAX);
+        node.storage.wake_streams(usize::MAX);
     }
 }
 

@@ -131,7 +131,7 @@ fn layout(
     };
     // What a router's own user must be able to run.
     permit(node, worker, session, &OwnedArgs::from_parts(&["cluster", "nodes"]).as_args())?;
-    if node.persistence.is_loading() {
+    if node.storage.persistence.is_loading() {
         return Err(CommandError::new(LOADING));
     }
     // Before the count, so that of two routers at least one sees the other.

@@ -141,7 +141,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
         ("mem_clients_slaves", report.clients_slaves),
         ("mem_clients_normal", report.clients_normal),
         ("mem_cluster_links", src.node.cluster.waiting_bytes()),
-        ("mem_aof_buffer", src.node.file_buffer_bytes()),
+        ("mem_aof_buffer", src.node.storage.file_buffer_bytes()),
     ]);
     out.add("mem_allocator", facts.allocator_name);
     out.add("active_defrag_running", u64::from(src.node.memory.defrag.effort()));

@@ -19,7 +19,7 @@ impl Host for Node {
     }
 
     fn log_grew(&self) {
-        self.wake_streams(usize::MAX);
+        self.storage.wake_streams(usize::MAX);
     }
 
     fn ring_bytes(&self) -> usize {
@@ -63,7 +63,7 @@ impl Host for Node {
             && !self.turns_routers_away()
             && self.ha.sync_allows_writes()
             && !self.is_paused()
-            && !self.persistence.is_loading()
+            && !self.storage.persistence.is_loading()
         {
             work();
         }

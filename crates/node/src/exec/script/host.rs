@@ -3,9 +3,10 @@
 
 use super::share::Shared;
 use super::{Running, Script};
+use crate::exec::databases;
 use crate::exec::registry::{CommandRef, registry};
 use crate::exec::session::Caller;
-use crate::exec::{Writer, databases};
+use crate::storage::disk_errors::Writer;
 use crate::{Node, Session, Worker};
 use acl::Context;
 use commands::{CommandError, Flags};

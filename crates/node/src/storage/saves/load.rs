@@ -1,9 +1,9 @@
 //! Loading a data set: who may start, what clients see meanwhile, and its progress.
 
 use super::Persistence;
-use crate::Node;
 use crate::base::host::Now;
 use crate::base::lock;
+use crate::storage::Storage;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{MutexGuard, RwLock};
 use stdx::{MonoMs, UnixMs};
@@ -34,11 +34,6 @@ impl Persistence {
     /// Whether the load is so recent that requests are held rather than refused.
     pub(crate) fn load_holds(&self, now: MonoMs) -> bool {
         now.0 < self.load_patience.load(Relaxed)
-    }
-
-    /// For [`Node::begin_loading`].
-    pub(crate) fn mark_loading(&self) {
-        self.loading.store(true, SeqCst);
     }
 
     /// The load has ended, whichever kind it was.
@@ -97,7 +92,7 @@ impl Persistence {
     }
 }
 
-impl Node {
+impl Storage {
     /// Begins the load of a full sync. With `serving` the old data are served meanwhile; otherwise requests are held for
     /// `hold_ms` and refused after that.
     pub fn begin_sync_load(&self, now: Now, total: u64, serving: bool, hold_ms: u64) {
@@ -107,5 +102,11 @@ impl Node {
         state.load_patience.store(now.mono().0 + hold_ms, Relaxed);
         state.async_loading.store(serving, SeqCst);
         if serving { state.loading.store(false, SeqCst) } else { self.begin_loading() }
+    }
+
+    /// The data are about to be replaced. A command that was admitted, and gets its stripes when they are gone, is judged again.
+    pub fn begin_loading(&self) {
+        self.persistence.loading.store(true, SeqCst);
+        self.base.ha.role().next_era();
     }
 }

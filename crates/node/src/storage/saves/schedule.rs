@@ -2,7 +2,7 @@
 //!
 //! Source: redis 7.0 `server.c:serverCron`, `aof.c:aofRewriteLimited`, `db.c:flushAllDataAndResetRDB`.
 
-use crate::Node;
+use crate::storage::Storage;
 use crate::storage::aof::AofState;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::MonoMs;
@@ -24,8 +24,8 @@ pub struct Schedule {
     backoff_since: Option<MonoMs>,
 }
 
-fn is_busy(node: &Node) -> bool {
-    node.persistence.is_saving() || node.persistence.is_loading()
+fn is_busy(storage: &Storage) -> bool {
+    storage.persistence.is_saving() || storage.persistence.is_loading()
 }
 
 /// Whether an AOF must be rewritten now so that the result still fits. `base` is its size after the last rewrite.
@@ -40,12 +40,12 @@ fn is_short_of_space(size: u64, base: u64, free: u64) -> bool {
 
 impl Schedule {
     /// Whether to save now because FLUSHALL could not do so itself.
-    pub fn flush_save_is_due(&mut self, node: &Node) -> bool {
-        if !node.persistence.has_unsaved_flush() || is_busy(node) {
+    pub fn flush_save_is_due(&mut self, storage: &Storage) -> bool {
+        if !storage.persistence.has_unsaved_flush() || is_busy(storage) {
             return false;
         }
         let (owed, now) =
-            (node.persistence.flushes_owed.load(Relaxed), node.base.host.now().mono());
+            (storage.persistence.flushes_owed.load(Relaxed), storage.base.host.now().mono());
         let due = self
             .flush_tried
             .is_none_or(|(flush, at)| flush != owed || now.since(at) >= RETRY_SECS * 1000);
@@ -56,19 +56,20 @@ impl Schedule {
     }
 
     /// Whether to start a background save: one is scheduled, or a save point is reached.
-    pub fn bgsave_is_due(&self, node: &Node) -> bool {
-        if is_busy(node) || node.aof.is_rewriting() {
+    pub fn bgsave_is_due(&self, storage: &Storage) -> bool {
+        if is_busy(storage) || storage.aof.is_rewriting() {
             return false;
         }
-        let (saves, now) = (node.persistence.saves(), node.base.host.now().unix().secs());
+        let (saves, now) = (storage.persistence.saves(), storage.base.host.now().unix().secs());
         // After the clock was set back, a time in the future must not postpone saves: a failed one stops all writes.
         let secs_since = |then: i64| if then > now { i64::MAX } else { now - then };
-        if node.persistence.bgsave_failed() && secs_since(saves.bgsave_started) <= RETRY_SECS as i64
+        if storage.persistence.bgsave_failed()
+            && secs_since(saves.bgsave_started) <= RETRY_SECS as i64
         {
             return false;
         }
         let (dirty, age, settings) =
-            (node.dirty_since_save(), secs_since(saves.last_save), node.base.settings.load());
+            (storage.dirty_since_save(), secs_since(saves.last_save), storage.base.settings.load());
         let reached = settings
             .config
             .save
@@ -76,31 +77,31 @@ impl Schedule {
             .find(|point| dirty >= point.changes && age > point.secs as i64);
         let Some(point) = reached else { return saves.scheduled };
         let text = format!("{} changes in {} seconds. Saving...", point.changes, point.secs);
-        node.base.host.log(NOTICE, &text);
+        storage.base.host.log(NOTICE, &text);
         true
     }
 
     /// Whether to start a rewrite: one is scheduled, the AOF has no base, or it has grown enough.
-    pub fn rewrite_is_due(&mut self, node: &Node) -> bool {
-        let (history, rewriting) = node.aof.history();
-        if rewriting || is_busy(node) {
+    pub fn rewrite_is_due(&mut self, storage: &Storage) -> bool {
+        let (history, rewriting) = storage.aof.history();
+        if rewriting || is_busy(storage) {
             return false;
         }
-        let (state, failures) = (node.aof.state(), history.consecutive_failures);
+        let (state, failures) = (storage.aof.state(), history.consecutive_failures);
         if history.scheduled || state == AofState::WaitRewrite {
-            return !self.backs_off(node, failures);
+            return !self.backs_off(storage, failures);
         }
-        let config = &node.base.settings.load().config;
-        let (size, base) = node.aof.sizes();
+        let config = &storage.base.settings.load().config;
+        let (size, base) = storage.aof.sizes();
         let growth = (u128::from(size) * 100 / u128::from(base.max(1))).saturating_sub(100);
         if let Some(free) =
-            node.aof.free_space().filter(|free| is_short_of_space(size, base, *free))
+            storage.aof.free_space().filter(|free| is_short_of_space(size, base, *free))
             && state == AofState::On
             && config.auto_aof_rewrite_percentage > 0
         {
-            let due = !self.backs_off(node, failures);
+            let due = !self.backs_off(storage, failures);
             if due {
-                node.base.host.log(
+                storage.base.host.log(
                     NOTICE,
                     &format!(
                         "Starting automatic rewriting of AOF with {} MB of free disk space",
@@ -113,25 +114,27 @@ impl Schedule {
         let due = state == AofState::On
             && size > config.auto_aof_rewrite_min_size
             && (1..=growth).contains(&config.auto_aof_rewrite_percentage.into())
-            && !self.backs_off(node, failures);
+            && !self.backs_off(storage, failures);
         if due {
-            node.base
+            storage
+                .base
                 .host
                 .log(NOTICE, &format!("Starting automatic rewriting of AOF on {growth}% growth"));
         }
         due
     }
 
-    fn backs_off(&mut self, node: &Node, failures: u64) -> bool {
+    fn backs_off(&mut self, storage: &Storage, failures: u64) -> bool {
         if failures < REWRITE_FAILURES {
             (self.backoff_minutes, self.backoff_since) = (0, None);
             return false;
         }
         // A machine without an AOF is degraded, and one that has been given space must use it before it is gone.
         let cannot_wait =
-            |free| node.aof.state() == AofState::WaitRewrite || free > node.aof.sizes().0;
-        let urgent = node.aof.error().is_some() || node.aof.free_space().is_some_and(cannot_wait);
-        let now = node.base.host.now().mono();
+            |free| storage.aof.state() == AofState::WaitRewrite || free > storage.aof.sizes().0;
+        let urgent =
+            storage.aof.error().is_some() || storage.aof.free_space().is_some_and(cannot_wait);
+        let now = storage.base.host.now().mono();
         if self.backoff_since.is_some() {
             let secs = if urgent { RETRY_SECS } else { self.backoff_minutes * 60 };
             return self.backoff_since.take_if(|since| now.since(*since) >= secs * 1000).is_none();
@@ -143,7 +146,7 @@ impl Schedule {
                 "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in {} minutes",
                 self.backoff_minutes
             );
-            node.base.host.log(WARNING, &text);
+            storage.base.host.log(WARNING, &text);
         }
         true
     }
@@ -152,13 +155,22 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::Kit;
+    use crate::base::{lock, stats::bump, testkit};
+    use std::sync::{Arc, Mutex};
 
-    /// Simulated seconds until `due` holds.
-    fn delay(kit: &mut Kit, mut due: impl FnMut(&Node) -> bool) -> Option<u64> {
+    fn storage() -> (Arc<Storage>, Arc<Mutex<testkit::Notes>>) {
+        let save = |config: &mut config::Config| {
+            *config = config.prepare_set(&[b"save", b"10 1"], Default::default()).unwrap().config;
+        };
+        let (base, notes) = testkit::base(save);
+        (Storage::new(&base, None), notes)
+    }
+
+    /// Simulated seconds until `is_due` holds.
+    fn delay(notes: &Mutex<testkit::Notes>, mut is_due: impl FnMut() -> bool) -> Option<u64> {
         (0..4000).find(|_| {
-            due(&kit.node) || {
-                kit.advance(1000);
+            is_due() || {
+                lock(notes).advance(1000);
                 false
             }
         })
@@ -183,42 +195,42 @@ mod tests {
 
     #[test]
     fn save_points_and_their_retries() {
-        let (mut kit, schedule) = (Kit::default(), Schedule::default());
-        kit.check(&[("config set save \"10 1\"", "+OK"), ("set a 1", "+OK")]);
+        let ((storage, notes), schedule) = (storage(), Schedule::default());
+        bump(&storage.base.stats.workers[0].dirty, 1);
         for secs in [11, 6] {
-            assert_eq!(delay(&mut kit, |node| schedule.bgsave_is_due(node)), Some(secs));
-            let (state, now) = (&kit.node.persistence, kit.node.base.host.now().unix());
-            assert!(state.begin_bgsave(now) && !schedule.bgsave_is_due(&kit.node));
+            assert_eq!(delay(&notes, || schedule.bgsave_is_due(&storage)), Some(secs));
+            let (state, now) = (&storage.persistence, storage.base.now().unix());
+            assert!(state.begin_bgsave(now) && !schedule.bgsave_is_due(&storage));
             state.end_bgsave(now, 0, Some(false));
         }
-        kit.node.mark_clean();
-        assert_eq!(delay(&mut kit, |node| schedule.bgsave_is_due(node)), None);
+        storage.mark_clean();
+        assert_eq!(delay(&notes, || schedule.bgsave_is_due(&storage)), None);
     }
 
     #[test]
     fn a_flush_is_retried_until_a_later_save_succeeds() {
-        let (mut kit, mut schedule) = (Kit::default(), Schedule::default());
-        let earlier = kit.node.persistence.save_start();
-        kit.node.persistence.note_flush(true);
-        let later = kit.node.persistence.save_start();
+        let ((storage, notes), mut schedule) = (storage(), Schedule::default());
+        let earlier = storage.persistence.save_start();
+        storage.persistence.note_flush(true);
+        let later = storage.persistence.save_start();
         for (start, secs) in [(earlier, Some(0)), (earlier, Some(5)), (later, None)] {
-            kit.node.persistence.note_saved(start, 0, kit.node.base.host.now().unix());
-            assert_eq!(delay(&mut kit, |node| schedule.flush_save_is_due(node)), secs);
+            storage.persistence.note_saved(start, 0, storage.base.now().unix());
+            assert_eq!(delay(&notes, || schedule.flush_save_is_due(&storage)), secs);
         }
     }
 
     #[test]
     fn failing_rewrites_back_off_unless_writes_depend_on_them() {
-        let (mut kit, mut schedule) = (Kit::default(), Schedule::default());
-        kit.node.set_aof_state(AofState::On);
-        kit.node.aof.set_sizes(199 << 20, 100 << 20);
-        assert!(!schedule.rewrite_is_due(&kit.node));
-        kit.node.aof.grow(1 << 20);
+        let ((storage, notes), mut schedule) = (storage(), Schedule::default());
+        storage.switch_aof(AofState::On);
+        storage.aof.set_sizes(199 << 20, 100 << 20);
+        assert!(!schedule.rewrite_is_due(&storage));
+        storage.aof.grow(1 << 20);
         for minutes in [0, 0, 0, 1, 2, 4, 8, 16, 32, 60, 60] {
-            assert_eq!(delay(&mut kit, |node| schedule.rewrite_is_due(node)), Some(minutes * 60));
-            kit.node.aof.end_rewrite(kit.node.base.host.now().unix(), Some(false));
+            assert_eq!(delay(&notes, || schedule.rewrite_is_due(&storage)), Some(minutes * 60));
+            storage.aof.end_rewrite(storage.base.now().unix(), Some(false));
         }
-        kit.node.set_aof_error(Some("Input/output error".into()));
-        assert_eq!(delay(&mut kit, |node| schedule.rewrite_is_due(node)), Some(5));
+        storage.set_aof_error(Some("Input/output error".into()));
+        assert_eq!(delay(&notes, || schedule.rewrite_is_due(&storage)), Some(5));
     }
 }

@@ -133,16 +133,16 @@ impl Appender {
         let Some(part) = self.part.as_mut().filter(|_| self.unsynced.is_none()) else { return };
         let before = part.bytes();
         part.close_off();
-        self.node.aof().grow(part.bytes() - before);
+        self.node.storage.aof.grow(part.bytes() - before);
     }
 
     /// The disk has nothing to do until the next writers have come: space that they would soon have to wait for is made now.
     pub fn use_pause(&mut self) {
         // A sync that fails here must have been for nothing else.
         let Some(part) = self.part.as_mut().filter(|_| self.unsynced.is_none()) else { return };
-        self.node.aof().set_busy_since(self.node.ha.role().awake_at().0);
+        self.node.storage.aof.set_busy_since(self.node.ha.role().awake_at().0);
         part.add_space();
-        self.node.aof().set_busy_since(0);
+        self.node.storage.aof.set_busy_since(0);
     }
 
     /// Nothing waits that was taken from the log.
@@ -169,7 +169,7 @@ impl Appender {
     /// A worker is about to answer: what it tells is written, unless that has to wait for the
     /// file's thread.
     pub fn write_for_replies(&mut self) {
-        if self.steps.is_empty() && self.node.aof().is_written_by_workers() {
+        if self.steps.is_empty() && self.node.storage.aof.is_written_by_workers() {
             self.take();
             self.write();
         }
@@ -183,7 +183,7 @@ impl Appender {
         let mut batch = FileBatch::default();
         let spare = std::mem::take(&mut self.spare);
         let notes = std::mem::take(&mut self.must_tell) || self.wants_notes();
-        let bare = self.node.file_lag() == 0;
+        let bare = self.node.storage.file_lag() == 0;
         self.node.log.take_file(&mut batch, spare, notes);
         let FileBatch { mut pieces, end, stream_offset, history, verbatim, cut } = batch;
         self.differs |= !verbatim;
@@ -192,7 +192,7 @@ impl Appender {
             self.told_bare = bare.then(Instant::now);
         }
         let seen = history.map_or_else(|| self.node.log.offset(), |history| history.offset);
-        self.node.aof().note_drained(seen);
+        self.node.storage.aof.note_drained(seen);
         if let Some(FileCut { pieces_before, end, stream_offset, is_whole }) = cut {
             let rest = pieces.split_off(pieces_before.min(pieces.len()));
             if !pieces.is_empty() {
@@ -208,7 +208,7 @@ impl Appender {
             self.steps.push_back(Step::Write { batch, end, stream_offset });
         } else if cut.is_none() && self.unsynced.is_none() {
             // Nothing came for the file: what the stream has got needs no disk.
-            self.node.note_fsynced(end, stream_offset, false);
+            self.node.storage.note_fsynced(end, stream_offset, false);
         }
     }
 
@@ -248,9 +248,9 @@ impl Appender {
         let mut wrote = false;
         while let Some(Step::Write { .. }) = self.steps.front() {
             // A disk that hangs keeps its writer in here, under `always` with everybody whose reply waits for a sync.
-            self.node.aof().set_busy_since(self.node.ha.role().awake_at().0);
+            self.node.storage.aof.set_busy_since(self.node.ha.role().awake_at().0);
             let done = self.write_front();
-            self.node.aof().set_busy_since(0);
+            self.node.storage.aof.set_busy_since(0);
             if let Err(error) = done {
                 self.note_error("writing", &error);
                 return wrote;
@@ -282,7 +282,7 @@ impl Appender {
             self.node.ha.commit().set_written(end, false);
             return Ok(());
         };
-        let delay = self.node.aof().write_delay_us();
+        let delay = self.node.storage.aof.write_delay_us();
         if delay > 0 {
             os::thread::sleep(Duration::from_micros(delay));
         }
@@ -290,7 +290,7 @@ impl Appender {
         part.make_ready(when)?;
         let before = part.bytes();
         let append = || part.append(batch, &stamp, when);
-        if let Err(Failed { error, in_sync }) = self.node.timed_file_write(append) {
+        if let Err(Failed { error, in_sync }) = self.node.storage.timed_file_write(append) {
             self.take_back(before);
             if in_sync && self.unsynced.is_some() {
                 self.doubt();
@@ -319,7 +319,7 @@ impl Appender {
             self.spare = bytes;
         }
         self.node.ha.commit().set_written(end, !syncs);
-        self.node.aof().grow(len - before);
+        self.node.storage.aof.grow(len - before);
         Ok(())
     }
 
@@ -335,7 +335,7 @@ impl Appender {
     /// Syncs under the writer lock: nobody else writes under `always`.
     fn sync_here(&mut self, began_us: u64) -> std::io::Result<()> {
         let Some((file, upto)) = self.to_sync() else { return Ok(()) };
-        self.node.timed_fsync(began_us, || file.sync_data())?;
+        self.node.storage.timed_fsync(began_us, || file.sync_data())?;
         if let Some(told) = self.told.filter(|_| !self.doubtful) {
             self.node.ha().note_aof_end(told.offset);
         }
@@ -360,7 +360,7 @@ impl Appender {
             part.note_synced(upto.len);
         }
         let commits = self.node.base.settings().config.appendfsync == AppendFsync::Always;
-        self.node.note_fsynced(upto.position, upto.stream_offset, commits);
+        self.node.storage.note_fsynced(upto.position, upto.stream_offset, commits);
         self.node.open_gate();
     }
 
@@ -368,7 +368,7 @@ impl Appender {
     pub fn doubt(&mut self) {
         self.doubtful = true;
         self.doubt_ends = false;
-        self.node.aof().schedule_rewrite(true);
+        self.node.storage.aof.schedule_rewrite(true);
     }
 
     /// The part was begun for a rewrite that is to end a doubt, and has no command: it serves the next try, too. Such
@@ -404,7 +404,7 @@ impl Appender {
     /// Writes are refused from here on.
     pub fn note_error(&mut self, doing: &str, error: &std::io::Error) {
         self.stamped = 0;
-        if self.node.set_aof_error(Some(sys::reason(error))) {
+        if self.node.storage.set_aof_error(Some(sys::reason(error))) {
             // Those who only read need not wait for this.
             self.node.base.wake_gated_workers();
             crate::log::write(
@@ -419,7 +419,10 @@ impl Appender {
 
     /// It works again.
     pub fn clear_error(&mut self) {
-        if !self.doubtful && self.node.aof().error().is_some() && self.node.set_aof_error(None) {
+        if !self.doubtful
+            && self.node.storage.aof.error().is_some()
+            && self.node.storage.set_aof_error(None)
+        {
             crate::log::write(WARNING, "AOF write error looks solved, Redis can write again.");
         }
     }
@@ -429,7 +432,7 @@ impl Appender {
         self.node.log.close_file();
         self.close_off();
         *self = Appender::new(Arc::clone(&self.node));
-        self.node.set_aof_error(None);
+        self.node.storage.set_aof_error(None);
         self.node.ha.commit().set_written(self.node.log.file_position(), false);
     }
 }
@@ -437,5 +440,5 @@ impl Appender {
 /// `no-appendfsync-on-rewrite`, while a save or a rewrite runs.
 pub fn may_not_sync(node: &Node) -> bool {
     node.base.settings().config.no_appendfsync_on_rewrite
-        && (node.aof().is_rewriting() || node.persistence().bgsave_running())
+        && (node.storage.aof.is_rewriting() || node.storage.persistence.bgsave_running())
 }

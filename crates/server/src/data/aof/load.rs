@@ -74,7 +74,7 @@ fn load_parts(
     manifest: &Manifest,
 ) -> Result<Option<Place>, Stop> {
     let total = files.size(manifest)?;
-    node.persistence().note_load_size(node.base.now().unix(), total);
+    node.storage.persistence.note_load_size(node.base.now().unix(), total);
     let begun = Instant::now();
     let last = manifest.files().last();
     let backlog = node.log.stats().size as usize;
@@ -107,7 +107,7 @@ fn load_parts(
             );
         }
         done += end;
-        node.persistence().note_loaded_bytes(done);
+        node.storage.persistence.note_loaded_bytes(done);
     }
     crate::log::write(
         NOTICE,
@@ -264,7 +264,7 @@ impl Part<'_> {
         loop {
             let (before, has_seals) = (reader.offset(), reader.has_seals());
             if count.is_multiple_of(1024) {
-                node.persistence().note_loaded_bytes(self.done + before);
+                node.storage.persistence.note_loaded_bytes(self.done + before);
                 worker.now = node.base.now();
             }
             count += 1;

@@ -118,7 +118,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Sentinels hear of a disk that has kept a writer for two seconds. (Redis answers nobody then.)
 fn watch_writer(node: &Node) {
-    let Some(hangs) = node.aof().detect_hang(node.base.now().mono(), STALL.as_millis() as u64)
+    let Some(hangs) =
+        node.storage.aof.detect_hang(node.base.now().mono(), STALL.as_millis() as u64)
     else {
         return;
     };
@@ -181,7 +182,7 @@ impl AofControl {
 
     /// A rewrite runs, and not just to its end because it was called off.
     pub fn has_wanted_rewrite(&self, node: &Node) -> bool {
-        node.aof().is_rewriting() && self.is_current(self.begun.load(Ordering::Acquire))
+        node.storage.aof.is_rewriting() && self.is_current(self.begun.load(Ordering::Acquire))
     }
 
     /// True if this rewrite is still wanted.
@@ -199,7 +200,7 @@ impl AofControl {
 
     /// Whether this machine's data is only in its memory, because its files were deleted or replaced.
     pub fn is_lost(&self, node: &Node) -> bool {
-        lock(&self.syncing).is_lost && node.aof().state() == AofState::WaitRewrite
+        lock(&self.syncing).is_lost && node.storage.aof.state() == AofState::WaitRewrite
     }
 
     /// Whether the whole process has stalled lately, so that a long write says nothing about the disk.
@@ -244,15 +245,15 @@ impl AofControl {
         // Nobody is promoted while a stripe is held: the writes of a master are never dropped.
         let held = node.keyspace.hold(keyspace::StripeMask::of(0));
         let mut syncing = lock(&self.syncing);
-        if !node.ha.is_replica() || node.aof().state() == AofState::Off {
+        if !node.ha.is_replica() || node.storage.aof.state() == AofState::Off {
             return;
         }
         self.call_off();
-        node.abandon_aof();
+        node.storage.abandon_aof();
         let is_news = !std::mem::replace(&mut syncing.given_up, true);
         drop(syncing);
         drop(held);
-        node.set_file_gate();
+        node.storage.set_file_gate();
         if is_news {
             crate::log::write(crate::log::WARNING, FILE_GIVEN_UP);
         }
@@ -284,7 +285,7 @@ impl AofControl {
     /// A worker is about to send replies: writes what the log has for the file. If somebody else
     /// has the lock all the time, the replies wait at the gate until that one lets it go.
     pub fn write_for_replies(&self, node: &Node) {
-        if node.file_lag() > MUCH {
+        if node.storage.file_lag() > MUCH {
             return self.wake();
         }
         let Some(appender) = self.appender.get().and_then(Weak::upgrade) else { return };
@@ -311,13 +312,13 @@ impl AofControl {
     fn end_sync(&self, node: &Node) {
         let mut syncing = lock(&self.syncing);
         syncing.since = None;
-        node.set_aof_stalled(false);
+        node.storage.set_aof_stalled(false);
     }
 
     /// Under `everysec`, a disk that has not answered for two seconds makes those who write wait
     /// until it does. Call it from time to time.
     pub fn watch(&self, node: &Node) {
-        if node.aof().is_parked_before(node.log.offset()) {
+        if node.storage.aof.is_parked_before(node.log.offset()) {
             // Keepalives wake nobody, but the file has to tell of them.
             self.wake();
         }
@@ -329,12 +330,15 @@ impl AofControl {
         let syncing = lock(&self.syncing);
         let late = syncing.since.is_some_and(|since| since.elapsed() > STALL);
         let config = &node.base.settings().config;
-        if late && !node.aof().is_stalled() && config.appendfsync == config::AppendFsync::Everysec {
+        if late
+            && !node.storage.aof.is_stalled()
+            && config.appendfsync == config::AppendFsync::Everysec
+        {
             crate::log::write(
                 crate::log::NOTICE,
                 "Asynchronous AOF fsync is taking too long (disk is busy?). Writers wait until the disk answers, this may slow down Redis.",
             );
-            node.set_aof_stalled(true);
+            node.storage.set_aof_stalled(true);
         }
     }
 }

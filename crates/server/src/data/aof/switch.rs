@@ -42,7 +42,7 @@ impl Tools {
             self.aof.task(task(digest, done));
             // `appendonly no` is also the way out when the AOF's disk hangs.
             while is_done.recv_timeout(STALL) == Err(RecvTimeoutError::Timeout)
-                && node.aof().state() != AofState::Off
+                && node.storage.aof.state() != AofState::Off
             {}
         };
         tell(AofTask::ListNext);
@@ -55,17 +55,17 @@ impl Tools {
         if self.aof.has_wanted_rewrite(node) {
             return Err(REWRITING.into());
         }
-        if in_exec || node.persistence().is_saving() || node.aof().is_rewriting() {
-            node.aof().schedule_rewrite(true);
+        if in_exec || node.storage.persistence.is_saving() || node.storage.aof.is_rewriting() {
+            node.storage.aof.schedule_rewrite(true);
             return Ok("Background append only file rewriting scheduled");
         }
         // Source: redis 7.0 `aof.c:rewriteAppendOnlyFileBackground`.
         let files = Files::new(&node.base.settings().config);
-        let tried = match node.aof().state() {
+        let tried = match node.storage.aof.state() {
             AofState::Off => files.make_dir(),
             _ => files.try_new_part(),
         };
-        node.aof().note_manual_rewrite(tried.is_ok());
+        node.storage.aof.note_manual_rewrite(tried.is_ok());
         tried.map_err(|why| {
             crate::log::write(WARNING, &why);
             REWRITE_FAILED
@@ -83,7 +83,7 @@ impl Tools {
 
     fn start_rewrite_holding(&self, _switch: &MutexGuard<'_, Option<bool>>) -> bool {
         let node = &self.shared().node;
-        let aof = node.aof();
+        let aof = &node.storage.aof;
         if !aof.begin_rewrite(node.base.now().unix()) {
             return false;
         }
@@ -93,7 +93,7 @@ impl Tools {
             "Background append only file rewriting started",
         );
         if aof.state() == AofState::Off {
-            node.persistence().due_rewrite().set();
+            node.storage.persistence.due_rewrite().set();
         }
         self.snapshot(Job::Rewrite(self.aof.begin_generation()));
         true
@@ -124,8 +124,8 @@ impl Tools {
         // A rewrite that runs has not cut the log: nothing could follow its base.
         self.aof.call_off();
         node.set_aof_state(AofState::WaitRewrite);
-        if node.persistence().is_saving() || !self.start_rewrite_holding(switch) {
-            node.aof().schedule_rewrite(true);
+        if node.storage.persistence.is_saving() || !self.start_rewrite_holding(switch) {
+            node.storage.aof.schedule_rewrite(true);
             crate::log::write(
                 NOTICE,
                 "AOF was enabled but there is already another background operation. An AOF background was scheduled to start when possible.",
@@ -142,11 +142,11 @@ impl Tools {
     /// Gives up the present files, and begins an AOF from memory. False if there was no complete one.
     pub(super) fn renew_aof(&self) -> bool {
         let (node, switch) = (&self.shared().node, lock(&self.aof.switch));
-        if node.aof().state() != AofState::On {
+        if node.storage.aof.state() != AofState::On {
             return false;
         }
         // Earlier rewrites may have failed for the space that these files took.
-        node.aof().note_manual_rewrite(true);
+        node.storage.aof.note_manual_rewrite(true);
         lock(&self.aof.syncing).is_lost = true;
         self.stop_aof_holding(&switch);
         self.await_first_base(&switch);
@@ -156,14 +156,14 @@ impl Tools {
     /// For the shutdown of a machine: checks the files, and waits while a lost AOF is being written again.
     pub fn complete_aof(&self, is_wanted: impl Fn() -> bool) {
         let node = &self.shared().node;
-        if self.supervisor.is_none() || node.aof().state() == AofState::Off {
+        if self.supervisor.is_none() || node.storage.aof.state() == AofState::Off {
             return;
         }
         let (done, is_done) = channel();
         self.aof.task(AofTask::Check(done));
         let _ = is_done.recv_timeout(STALL);
         while self.aof.is_lost(node)
-            && node.aof().expects_base()
+            && node.storage.aof.expects_base()
             && !node.scripts().is_busy()
             && is_wanted()
         {
@@ -174,7 +174,7 @@ impl Tools {
     fn stop_aof_holding(&self, _switch: &MutexGuard<'_, Option<bool>>) -> Receiver<()> {
         let node = &self.shared().node;
         self.aof.turn_off(node);
-        node.aof().schedule_rewrite(false);
+        node.storage.aof.schedule_rewrite(false);
         let (done, is_done) = channel();
         self.aof.task(AofTask::Stop(done));
         is_done
@@ -185,13 +185,13 @@ impl Tools {
         let node = &self.shared().node;
         let switch = lock(&self.aof.switch);
         let is_wanted = switch.unwrap_or_else(|| node.base.settings().config.appendonly);
-        if !is_wanted || node.aof().state() != AofState::Off {
+        if !is_wanted || node.storage.aof.state() != AofState::Off {
             return;
         }
         // The stream does not wait for the disk. If the folder can't be made, the rewrite says so, and is tried again.
         self.await_first_base(&switch);
         drop(switch);
-        node.set_file_gate();
+        node.storage.set_file_gate();
     }
 
     /// Whether the process must not end, since its append-only file has no base yet.
@@ -199,7 +199,7 @@ impl Tools {
         let node = &self.shared().node;
         // A script that takes too long holds up the first file, too: only NOSAVE gets here then, and is the last way to
         // end the process in order.
-        node.aof().state() == AofState::WaitRewrite
+        node.storage.aof.state() == AofState::WaitRewrite
             && !how.force
             && !node.scripts().is_busy()
             && !is_implied(node)
@@ -209,7 +209,7 @@ impl Tools {
     pub fn finish_aof(&self, how: ShutdownHow) -> Result<(), String> {
         let node = &self.shared().node;
         let awaits = self.awaits_first_aof(how);
-        match node.aof().state() {
+        match node.storage.aof.state() {
             AofState::Off => return Ok(()),
             AofState::WaitRewrite if awaits => {
                 crate::log::write(WARNING, "Writing initial AOF, can't exit");
@@ -218,7 +218,7 @@ impl Tools {
             AofState::WaitRewrite => {
                 crate::log::write(WARNING, "Writing initial AOF. Exit anyway.");
             }
-            AofState::On if node.aof().is_rewriting() => {
+            AofState::On if node.storage.aof.is_rewriting() => {
                 crate::log::write(WARNING, "Canceling the AOF rewrite in progress.");
             }
             AofState::On => {}

@@ -106,7 +106,7 @@ impl Drop for InHand<'_> {
         self.appender = None;
         note_busy(self.node, true);
         // Under `always` most replies wait for a sync: nobody is woken for nothing.
-        if self.node.aof().is_written_by_workers()
+        if self.node.storage.aof.is_written_by_workers()
             || self.node.ha.commit().committed() != self.open_to
         {
             self.node.base.wake_gated_workers();
@@ -116,7 +116,7 @@ impl Drop for InHand<'_> {
 
 /// Whether the thread may hang on the disk from now on. Writes and the fsync of `everysec` are watched by themselves.
 fn note_busy(node: &Node, is_busy: bool) {
-    node.aof().set_thread_busy_since(if is_busy { node.ha.role().awake_at().0 } else { 0 });
+    node.storage.aof.set_thread_busy_since(if is_busy { node.ha.role().awake_at().0 } else { 0 });
 }
 
 impl Writer {
@@ -228,13 +228,16 @@ impl Writer {
         // Not all parts: a server that is restarted before they have doubled would never rewrite them.
         // Source: redis 7.0 `aof.c:loadAppendOnlyFiles`.
         let base = Manifest { base: self.manifest.base.clone(), ..Manifest::default() };
-        self.node.aof().set_sizes(size, self.files.size(&base)?);
+        self.node.storage.aof.set_sizes(size, self.files.size(&base)?);
         self.node.log.open_file();
         self.node.set_aof_state(AofState::On);
-        self.node.set_file_gate();
+        self.node.storage.set_file_gate();
         // The new replication ID precedes every write, so that the next start sees where it began.
         self.appender().take();
-        self.node.aof().schedule_rewrite(loaded.is_some_and(|chain| chain.replaced.is_some()));
+        self.node
+            .storage
+            .aof
+            .schedule_rewrite(loaded.is_some_and(|chain| chain.replaced.is_some()));
         note_busy(&self.node, false);
         Ok(())
     }
@@ -254,8 +257,8 @@ impl Writer {
                 self.act(task);
             }
             let began = Instant::now();
-            let served = self.node.aof().group().begin();
-            let is_large = self.node.file_lag() >= LARGE_BATCH_BYTES;
+            let served = self.node.storage.aof.group().begin();
+            let is_large = self.node.storage.file_lag() >= LARGE_BATCH_BYTES;
             let wrote = self.turn();
             self.finish_rewrite();
             let (idle, unsynced) = {
@@ -280,10 +283,10 @@ impl Writer {
                 note_busy(&self.node, false);
                 os::thread::sleep(COLLECT);
             } else if let Some(us) =
-                self.node.aof().group().end(served, began.elapsed().as_micros() as u64)
+                self.node.storage.aof.group().end(served, began.elapsed().as_micros() as u64)
             {
                 let paused = Instant::now();
-                if !self.node.aof().group().has_slow_disk() {
+                if !self.node.storage.aof.group().has_slow_disk() {
                     self.appender().use_pause();
                 }
                 self.sleep(Duration::from_micros(us).saturating_sub(paused.elapsed()), false);
@@ -295,14 +298,14 @@ impl Writer {
     /// writes.
     fn sleep(&self, time: Duration, for_bytes: bool) {
         note_busy(&self.node, false);
-        self.node.aof().set_parked(for_bytes);
+        self.node.storage.aof.set_parked(for_bytes);
         // What workers are about to write is no reason to stay awake.
-        let for_bytes = for_bytes && !self.node.aof().is_written_by_workers();
-        let busy = self.tools.aof.has_tasks() || (for_bytes && self.node.file_lag() > 0);
+        let for_bytes = for_bytes && !self.node.storage.aof.is_written_by_workers();
+        let busy = self.tools.aof.has_tasks() || (for_bytes && self.node.storage.file_lag() > 0);
         if !busy {
             os::thread::park_timeout(time);
         }
-        self.node.aof().set_parked(false);
+        self.node.storage.aof.set_parked(false);
     }
 
     fn policy(&self) -> AppendFsync {
@@ -339,7 +342,7 @@ impl Writer {
                 if let Err(error) = self.check_files() {
                     return drop(answer.send(Err(sys::reason(&error))));
                 }
-                if self.node.aof().state() == AofState::On && !self.reuses_part() {
+                if self.node.storage.aof.state() == AofState::On && !self.reuses_part() {
                     self.turn();
                     // What fails here is tried again at the cut, and reported there.
                     let synced = self.sync();
@@ -361,7 +364,7 @@ impl Writer {
                 let synced = if idle { self.sync() } else { Ok(()) };
                 self.appender().close_off();
                 let doubtful = self.appender().is_doubtful();
-                let result = match (synced, self.node.aof().error()) {
+                let result = match (synced, self.node.storage.aof.error()) {
                     (Err(error), _) => Err(sys::reason(&error)),
                     (Ok(()), _) if doubtful => {
                         Err("an fsync failed, and no rewrite has replaced the AOF since".into())
@@ -413,7 +416,7 @@ impl Writer {
     fn write_to_cut(&self) -> bool {
         let mut appender = self.appender();
         // Nobody moves it meanwhile.
-        self.node.align_file_gate();
+        self.node.storage.align_file_gate();
         appender.take();
         appender.write()
     }
@@ -421,7 +424,7 @@ impl Writer {
     /// Follows each fsync that a rewrite needs for a manifest or the directory. Under `always` only this thread writes, and a
     /// reply must not wait for several of those in a row.
     fn serve_writers(&self) {
-        if self.policy() == AppendFsync::Always && self.node.aof().state() == AofState::On {
+        if self.policy() == AppendFsync::Always && self.node.storage.aof.state() == AofState::On {
             self.write_to_cut();
         }
     }
@@ -434,7 +437,7 @@ impl Writer {
         // Under `no` a long fsync is normal.
         note_busy(&self.node, self.policy() == AppendFsync::Always);
         self.tools.aof.begin_sync();
-        let result = self.node.aof().while_syncing(|| file.sync_data());
+        let result = self.node.storage.aof.while_syncing(|| file.sync_data());
         self.tools.aof.end_sync(&self.node);
         result.inspect_err(|error| {
             let mut appender = self.appender();
@@ -459,7 +462,7 @@ impl Writer {
     fn switch(&mut self) -> std::io::Result<()> {
         self.sync()?;
         self.cut_failed = None;
-        let state = self.node.aof().state();
+        let state = self.node.storage.aof.state();
         let waits = state == AofState::WaitRewrite;
         let goes_on = match state {
             AofState::On => self.reuses_part(),
@@ -564,7 +567,7 @@ impl Writer {
             Ok(()) => {
                 self.appender().trim();
                 let size = self.files.size(&self.manifest).unwrap_or(0);
-                self.node.aof().set_sizes(size, size);
+                self.node.storage.aof.set_sizes(size, size);
                 crate::log::routine(
                     NOTICE,
                     Routine::AtStart,
@@ -572,7 +575,7 @@ impl Writer {
                 );
                 self.appender().rewritten();
                 self.rewrite_ended(Some(true));
-                self.node.set_file_gate();
+                self.node.storage.set_file_gate();
                 self.node.open_gate();
                 self.take_inventory();
             }
@@ -594,7 +597,7 @@ impl Writer {
         );
         self.sync()?;
         self.check_files()?;
-        let state = self.node.aof().state();
+        let state = self.node.storage.aof.state();
         if !self.tools.aof.is_current(base.generation) {
             return Err(std::io::Error::other("it was canceled"));
         }
@@ -646,7 +649,7 @@ impl Writer {
         {
             let _appender = self.appender();
             self.tools.aof.turn_on(&self.node, generation);
-            self.node.align_file_gate();
+            self.node.storage.align_file_gate();
         }
         self.turn();
         // What fails is told by the next turns, and leaves the file in doubt.
@@ -660,7 +663,7 @@ impl Writer {
             return;
         }
         // DEBUG LOADAOF may be reading them. It is not waited for: it may wait for somebody who waits for this thread.
-        let Ok(_no_reload) = self.node.persistence().reload_lock().try_read() else { return };
+        let Ok(_no_reload) = self.node.storage.persistence.reload_lock().try_read() else { return };
         if let Err(error) = self.files.remove_history(&mut self.manifest) {
             crate::log::write(WARNING, &format!("Removing old append-only files: {error}"));
         }
@@ -669,7 +672,7 @@ impl Writer {
     fn rewrite_failed(&mut self, why: &str) {
         crate::log::write(WARNING, &format!("Background AOF rewrite terminated with error: {why}"));
         let holds_writes = self.policy() == AppendFsync::Always
-            && self.node.aof().state() == AofState::WaitRewrite;
+            && self.node.storage.aof.state() == AofState::WaitRewrite;
         if holds_writes || self.tools.aof.is_lost(&self.node) {
             // No further write is acknowledged while the disk has none of the data.
             let mut appender = self.appender();
@@ -680,7 +683,7 @@ impl Writer {
     }
 
     fn rewrite_ended(&mut self, succeeded: Option<bool>) {
-        let aof = self.node.aof();
+        let aof = &self.node.storage.aof;
         aof.end_rewrite(self.node.base.now().unix(), succeeded);
         // Its file stays: by now another part may have the name, and whoever takes the name clears it.
         self.ahead = None;
@@ -700,7 +703,7 @@ impl Writer {
         }
         self.appender().put_away();
         let _ = delete::remove(&self.files.temp(".incr"));
-        self.node.align_file_gate();
+        self.node.storage.align_file_gate();
     }
 }
 

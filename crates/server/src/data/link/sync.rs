@@ -342,7 +342,7 @@ impl LinkDriver {
         node.data_set_emptied();
         drop(held);
         node.end_all_waits();
-        node.free(Vec::new(), old);
+        node.storage.free(Vec::new(), old);
         say("Discarding old DB in background");
         Ok(())
     }
@@ -352,28 +352,28 @@ impl LinkDriver {
         if !node.ha.repl().link().begin_load(self.worker.now.mono(), link) {
             return false;
         }
-        node.persistence().note_replaced();
+        node.storage.persistence.note_replaced();
         self.suspend_aof(node);
         true
     }
 
     /// Stops the AOF until a sync or a promotion, which rewrites it. See [`LinkDriver::begin_aof_again`].
     pub(super) fn suspend_aof(&mut self, node: &Node) {
-        if node.aof().state() != AofState::Off {
+        if node.storage.aof.state() != AofState::Off {
             self.tools.stop_aof();
             self.loads.stopped_aof = true;
         }
     }
 
     fn note_load_begins(&mut self, node: &Node, total: u64, serving: bool) {
-        node.begin_sync_load(self.worker.now, total, serving, LOAD_PATIENCE_MS);
+        node.storage.begin_sync_load(self.worker.now, total, serving, LOAD_PATIENCE_MS);
     }
 
     /// Unless another one runs, or waits to be taken over.
     fn note_load_ended(&mut self, node: &Node) {
         let takes_over = matches!(self.incoming, Some(Incoming::Memory { .. }));
         if self.loads.running == 0 && !takes_over {
-            node.persistence().end_loading();
+            node.storage.persistence.end_loading();
             node.base.tell_workers(|| node::Message::Resume);
         }
     }
@@ -474,7 +474,7 @@ impl LinkDriver {
 
 fn discard(node: &Node, tables: Vec<DbStripe>) {
     say("Discarding temporary DB in background");
-    node.free(Vec::new(), tables);
+    node.storage.free(Vec::new(), tables);
 }
 
 /// Loads into tables of their own.
@@ -503,7 +503,7 @@ fn replace_data(
     let old = load::take_all(node);
     node.end_all_waits();
     match lazily {
-        true => node.free(Vec::new(), old),
+        true => node.storage.free(Vec::new(), old),
         // First, so that old and new data are never in memory together. Clients are answered meanwhile.
         false => crate::data::cron::free_tables(old),
     }
@@ -529,7 +529,7 @@ fn load_file(node: &Node, tools: &Tools, temp: PathBuf) -> Result<LoadedData, St
     }
     let path = config.dbfilename.as_path();
     let keep = || {
-        while node.persistence().is_renaming() {
+        while node.storage.persistence.is_renaming() {
             os::thread::sleep(os::time::Duration::from_millis(1));
         }
         if config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly {
@@ -554,7 +554,7 @@ fn load_file(node: &Node, tools: &Tools, temp: PathBuf) -> Result<LoadedData, St
     }
     if loaded.as_ref().is_ok_and(|data| !data.lacks_file) {
         // The file that may have had flushed keys is gone.
-        let state = node.persistence();
+        let state = &node.storage.persistence;
         state.settle_flushes(state.save_start());
     }
     let _ = delete::remove(&temp);

@@ -168,7 +168,7 @@ struct Failed {
 /// Puts bytes of a snapshot into one of its files, and counts them.
 pub fn put_away(node: &Node, spill: &mut Spill, db: u64, bytes: &[u8]) -> io::Result<()> {
     spill.push(db, bytes)?;
-    if node.persistence().note_spilled(bytes.len() as u64) {
+    if node.storage.persistence.note_spilled(bytes.len() as u64) {
         let text = "Snapshot buffers exceed snapshot-memory-max: spilling to disk";
         crate::log::write(NOTICE, text);
     }

@@ -55,7 +55,7 @@ impl Digests {
 
     /// Begins a round on a replica, whose stream stands at the marker until this returns.
     pub(crate) fn follow(&self, node: &Node, round: u64, queue: impl FnOnce(Job)) {
-        if node.persistence().is_saving() || node.aof().is_rewriting() {
+        if node.storage.persistence.is_saving() || node.storage.aof.is_rewriting() {
             return self.store(Digest { round, sum: None, incarnation: 0 });
         }
         let (waits, (begun, has_begun)) = (Arc::new(AtomicBool::new(true)), channel());
@@ -79,7 +79,7 @@ impl Digests {
         stream.into_iter().for_each(|(_, begun)| _ = begun.send(()));
         functions.iter().for_each(|source| sink.0.add_library(source));
         // A save or a full sync is more urgent.
-        let give_up = || !is_at_marker || node.persistence().is_saving() || is_replaced();
+        let give_up = || !is_at_marker || node.storage.persistence.is_saving() || is_replaced();
         let walked = walk(node, &mut sink, checksum::ENCODER, &give_up);
         if walked.is_err() {
             abandon(node);

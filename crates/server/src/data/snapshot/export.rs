@@ -22,7 +22,7 @@ impl Outlet for Sink<'_> {
     fn has_room(&mut self, wait: Duration) -> io::Result<bool> {
         let begun = Instant::now();
         while self.export.is_full() && begun.elapsed() < wait {
-            self.node.persistence().note_reader_wait();
+            self.node.storage.persistence.note_reader_wait();
             sleep(LOOK);
         }
         Ok(!self.export.is_full())

@@ -127,7 +127,7 @@ impl Pool<'_> {
     pub fn take(&self) -> Option<Batch> {
         let mut state = self.lock();
         let batch = state.waiting.pop_front()?;
-        self.node.persistence().note_pass_queued(state.waiting_bytes() as u64);
+        self.node.storage.persistence.note_pass_queued(state.waiting_bytes() as u64);
         drop(state);
         self.space.notify_one();
         Some(batch)
@@ -178,7 +178,7 @@ impl Pool<'_> {
             return false;
         }
         state.waiting.push_back(batch);
-        self.node.persistence().note_pass_queued(state.waiting_bytes() as u64);
+        self.node.storage.persistence.note_pass_queued(state.waiting_bytes() as u64);
         drop(state);
         self.news.notify_one();
         true

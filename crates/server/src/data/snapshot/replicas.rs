@@ -83,7 +83,7 @@ impl FanOut<'_> {
         let is_stuck = |reader: &Reader| reader.stuck_since.is_some_and(|at| at.elapsed() >= STUCK);
         let others_wait = || {
             self.readers.iter().any(|reader| reader.stuck_since.is_none())
-                || self.node.persistence().has_queued_transfer()
+                || self.node.storage.persistence.has_queued_transfer()
                 || self.node.ha.repl().master().has_waiting_replica()
         };
         if !self.readers.iter().any(is_stuck) || !others_wait() {
@@ -158,7 +158,7 @@ impl Outlet for FanOut<'_> {
             } else {
                 reader.stuck_since.get_or_insert_with(Instant::now);
                 if self.is_in_pass {
-                    self.node.persistence().note_reader_wait();
+                    self.node.storage.persistence.note_reader_wait();
                 }
                 wait = Duration::ZERO;
             }
@@ -243,7 +243,7 @@ pub fn run(
         }
         Transport::Disk => by_file(shared, job, filter, &give_up, &mut started),
     };
-    node.persistence().note_transfer_secs(begun.elapsed().as_secs());
+    node.storage.persistence.note_transfer_secs(begun.elapsed().as_secs());
     match result {
         Ok(length) => {
             crate::log::write(

@@ -55,7 +55,7 @@ pub fn walk(
     encoder: PassEncoder,
     give_up: &dyn Fn() -> bool,
 ) -> io::Result<()> {
-    let state = node.persistence();
+    let state = &node.storage.persistence;
     state.begin_pass(node.base.now().mono_us, node.keyspace.key_count() as u64);
     let go_on = || match give_up() || state.snapshots_cancelled() {
         true => Err(io::Error::other("the snapshot was canceled")),
@@ -160,7 +160,7 @@ impl Walk<'_> {
         if !self.in_value {
             self.write_waiting()?;
         }
-        self.node.persistence().note_pass_keys(keys.iter().sum());
+        self.node.storage.persistence.note_pass_keys(keys.iter().sum());
         self.delay();
         Ok(if stripe == at { progress } else { PassProgress::More })
     }
@@ -234,7 +234,7 @@ impl Walk<'_> {
             self.written += piece.bytes().len() as u64;
             self.flow.send(piece.db, piece.bytes(), &mut self.aside)?;
             let buffered = self.compressor.memory() + self.flow.waiting_bytes();
-            self.node.persistence().note_pass_buffered(buffered as u64);
+            self.node.storage.persistence.note_pass_buffered(buffered as u64);
         }
         Ok(())
     }
@@ -251,7 +251,7 @@ impl Walk<'_> {
     }
 
     fn report(&mut self) {
-        let state = self.node.persistence();
+        let state = &self.node.storage.persistence;
         state.note_pass_bytes(self.written);
         if self.reported.elapsed() < REPORT {
             return;

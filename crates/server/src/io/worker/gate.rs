@@ -22,7 +22,7 @@ impl EventLoop {
             && let Some(conn) = self.conns.get_mut(at)
         {
             if !conn.output.has_gated_replies() {
-                self.shared.node.arrive_at_gate(&mut conn.visit, self.idle_us);
+                self.shared.node.storage.arrive_at_gate(&mut conn.visit, self.idle_us);
             }
             if !conn.output.is_gated() {
                 self.gated.push(at);
@@ -58,7 +58,7 @@ impl EventLoop {
     pub(super) fn settle_gate(&mut self) {
         if !self.gated.is_empty() {
             if !self.commits_in_rounds() {
-                self.shared.node.write_file();
+                self.shared.node.storage.write_file();
             }
             self.open_gate();
         }
@@ -68,7 +68,7 @@ impl EventLoop {
     fn open_gate(&mut self) {
         self.gate_open = false;
         let in_slices = (self.worker.gates_reads || !self.shared.node.ha.in_sync().is_on())
-            && !self.shared.node.aof().is_written_by_workers()
+            && !self.shared.node.storage.aof.is_written_by_workers()
             && self.worker.now.mono_us < self.turn_began_us + SHORT_TURN_US;
         let most =
             if in_slices { (self.gated.len() / SLICE_PART).max(SLICE_MIN) } else { usize::MAX };
@@ -142,8 +142,8 @@ impl EventLoop {
     pub(super) fn tell_growth(&mut self) {
         if !self.holds_round() && std::mem::take(&mut self.worker.log_grew) {
             // Also what nobody is answered for.
-            self.shared.node.write_file();
-            if self.shared.node.wake_streams(self.worker.index) {
+            self.shared.node.storage.write_file();
+            if self.shared.node.storage.wake_streams(self.worker.index) {
                 self.pump_again = true;
             }
         }
@@ -154,7 +154,7 @@ impl EventLoop {
         self.shared.node.ha.commit().register_worker(self.worker.index);
         // Who had the file may have let it go before it could know.
         if !self.rounds.is_holding() {
-            self.shared.node.write_file();
+            self.shared.node.storage.write_file();
         }
         self.gate_open =
             self.gated.iter().any(|at| may_go(&self.shared.node, self.conns.get_mut(*at)));

@@ -63,7 +63,7 @@ impl EventLoop {
         let mut resume = false;
         let forget_peaks = self.next_housekeeping / PEAK_MS != due_at / PEAK_MS;
         // Clients that give up and come again would use up `maxclients`.
-        let aof = self.shared.node.aof();
+        let aof = &self.shared.node.storage.aof;
         let gate_is_stuck = aof.error().is_some() || aof.hangs();
         let mut due = std::mem::take(&mut self.watched);
         if forget_peaks || idle_ms > 0 {

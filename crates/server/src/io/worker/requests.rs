@@ -193,7 +193,8 @@ impl EventLoop {
         round.arrived.clear();
         (round.end, round.requests) = (0, 0);
         self.round = round;
-        if self.gated.len() >= GATED_AT_ONCE && self.shared.node.aof().is_written_by_workers() {
+        if self.gated.len() >= GATED_AT_ONCE && self.shared.node.storage.aof.is_written_by_workers()
+        {
             self.settle_gate();
         }
     }
@@ -338,7 +339,7 @@ impl EventLoop {
             alive = send(&shared.node, worker, conn, &mut reply);
         }
         if conn.output.has_gated_replies() && !had_replies {
-            shared.node.arrive_at_gate(&mut conn.visit, self.idle_us);
+            shared.node.storage.arrive_at_gate(&mut conn.visit, self.idle_us);
         }
         if conn.output.is_gated() && !was_gated {
             gated.push(at);

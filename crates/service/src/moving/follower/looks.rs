@@ -196,7 +196,7 @@ impl Follower {
             || ["master_replid", "master_replid2"]
                 .into_iter()
                 .any(|name| info.get(name) == history);
-        if !self.is_confirmed && !self.node().persistence().is_loading() {
+        if !self.is_confirmed && !self.node().storage.persistence.is_loading() {
             return Err(different_sources(server));
         }
         // The next look brings the users, which must come before any client.

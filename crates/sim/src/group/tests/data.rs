@@ -151,7 +151,8 @@ fn a_failed_save_is_retried_although_the_clock_was_set_back() {
     let node = world.add(crate::Program::Node, "save 1 1");
     world.start(node);
     world.run_ms(100);
-    let has_failed = |w: &World| w.data(node, |node| node.persistence().bgsave_failed()).unwrap();
+    let has_failed =
+        |w: &World| w.data(node, |node| node.storage.persistence.bgsave_failed()).unwrap();
     world.disk_faults(node, |faults| faults.free_bytes = Some(0));
     world.must(node, &["SET", "key", "value"]);
     world.expect(5000, "a failed save", has_failed);

@@ -15,7 +15,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 impl Writer {
     pub(super) fn check_files_if_due(&mut self) {
-        if self.checked_at.elapsed() >= PERIOD && self.node.aof().state() == AofState::On {
+        if self.checked_at.elapsed() >= PERIOD && self.node.storage.aof.state() == AofState::On {
             // A failing disk shows in the writes.
             let _ = self.check_files();
         }
@@ -27,7 +27,8 @@ impl Writer {
         if self.tools.supervisor.is_none() {
             return Ok(());
         }
-        let growing = self.appender().written().filter(|_| self.node.aof().state() == AofState::On);
+        let growing =
+            self.appender().written().filter(|_| self.node.storage.aof.state() == AofState::On);
         let growing = growing.as_ref().map(|(file, len)| (&**file, *len));
         let change = self.inventory.check(&self.files, &self.manifest, growing)?;
         let change = if std::mem::take(&mut self.appender().was_resized) {
@@ -73,7 +74,8 @@ impl Writer {
         self.check_files()?;
         self.drain();
         self.sync()?;
-        if self.node.aof().state() != AofState::On || self.node.aof().error().is_some() {
+        if self.node.storage.aof.state() != AofState::On || self.node.storage.aof.error().is_some()
+        {
             return Err(io::Error::other("there is no complete AOF to move"));
         }
         set_aside::move_into(dir, &self.present_files())?;

@@ -38,7 +38,7 @@ impl Writer {
 
     /// An RDB is about to get its name. The AOF is synced first, because a start will load it in that RDB's place.
     pub(super) fn list_next(&mut self, digest: Digest) {
-        let is_in_aof = self.node.aof().state() == AofState::On && {
+        let is_in_aof = self.node.storage.aof.state() == AofState::On && {
             self.drain();
             let is_idle = self.appender().is_idle();
             is_idle && self.sync().is_ok() && !self.appender().is_doubtful()
