@@ -36,7 +36,7 @@ mod testkit;
 #[cfg(test)]
 mod tests;
 
-pub use access::{Access, ProofScope, UserCell, check_user_lines, check_users};
+pub use access::{Access, ProofScope, check_user_lines, check_users};
 pub use base::host::{ControlHost, Host, MemoryFacts, Now, ProcessFacts, ShutdownHow};
 pub use base::hot_keys::HotKeys;
 pub use base::key_transfer::{Answer, Broken, Delivery, Parcel};
@@ -48,8 +48,10 @@ pub use base::shutdown::Shutdown;
 pub use base::slowlog::{CommandLog, LatencyMonitor, LogEntry, LogKind, ShortArgs};
 pub use base::stats::{CommandLatency, CommandStat, Stats, WorkerStats};
 pub use base::{Base, NodeOptions};
-pub use clients::info::{ClientInfo, ClientKind, ClientNames, Clients};
+pub use clients::Clients;
+pub use clients::info::{ClientInfo, ClientKind, ClientNames, Track};
 pub use clients::reserved::TOO_MANY_CLIENTS;
+pub use clients::user::UserCell;
 pub use command::group_settings;
 pub use command::health::InfoAccess;
 pub use command::pubsub::leave_shard;
@@ -77,7 +79,7 @@ pub use ha::{
 pub use memory::client_buffers::size_class;
 pub use memory::{Buffer, DefragStats};
 pub use messages::pubsub::{PubSub, Topic};
-pub use messages::tracking::{Track, Tracking, TrackingCounts};
+pub use messages::tracking::{Tracking, TrackingCounts};
 pub use node::Node;
 pub use slots::cluster::{BUS_OFFSET, ClusterSide, bus_port, cluster_options};
 pub use slots::export::{Export, Exports};

@@ -1,8 +1,7 @@
 //! The shared state of a data node.
 
 use crate::access::Access;
-use crate::clients::info::Clients;
-use crate::clients::monitors::Monitors;
+use crate::clients::Clients;
 use crate::exec::block::Blocking;
 use crate::exec::registry::registry;
 use crate::exec::sentinel_mode::SentinelMode;
@@ -29,7 +28,8 @@ pub struct Node {
     pub(crate) key_counts: crate::command::status::LastSums,
     pub(crate) access: Access,
     pub(crate) group_settings: crate::command::group_settings::GroupSettings,
-    pub(crate) clients: Clients,
+    /// All connections.
+    pub clients: Arc<Clients>,
     pub(crate) pubsub: PubSub,
     /// The subscriptions of `ROUTER EVENTS`.
     pub(crate) router_events: PubSub,
@@ -38,7 +38,6 @@ pub struct Node {
     pub(crate) replay: crate::exec::replay::Replay,
     /// Client-side caching.
     pub(crate) tracking: crate::Tracking,
-    pub(crate) switchover: crate::failover::role::SwitchoverClients,
     /// Blocked connections.
     pub(crate) blocking: Blocking,
     pub(crate) migrations: crate::Migrations,
@@ -48,9 +47,6 @@ pub struct Node {
     pub(crate) watches: crate::routed::watches::Watches,
     pub(crate) shard_group: crate::slots::shard_group::ShardGroup,
     pub(crate) scripts: crate::Scripts,
-    /// Connections that get every command.
-    pub(crate) monitors: Monitors,
-    pub(crate) older_replicas: crate::clients::older_replicas::OlderReplicas,
     pub(crate) prefix_flushes: crate::exec::databases::PrefixFlushes,
     pub(crate) queue_watch: crate::command::queue_watch::QueueWatch,
     pub(crate) cluster: crate::ClusterSide,
@@ -82,8 +78,7 @@ parts! {
     access: Access,
     /// The users and directives that belong to the group.
     group_settings: crate::command::group_settings::GroupSettings,
-    /// All connections.
-    clients: Clients,
+
     /// All subscriptions.
     pubsub: PubSub,
     /// Routers' sessions and recent messages.
@@ -106,17 +101,14 @@ impl Node {
         let base = Arc::new(Base::new(options, &registry().specs));
         let (config, started) = (&base.shared_settings().config, base.started);
         let storage = Storage::new(&base, data_host.clone().map(|host| host as _));
-        let clients = match config.replication_mode {
-            config::ReplicationMode::Async => Clients::default(),
-            _ => Clients::with_distinct_ids(&base.run_id),
-        };
+        let clients = Clients::new(&base);
         Node {
             keyspace: Arc::clone(&base.keyspace),
             log: Arc::clone(&base.log),
             ha: Arc::clone(&base.ha),
             key_counts: Default::default(),
             storage,
-            access: Access::new(config),
+            access: Access::new(&base),
             group_settings: crate::group_settings::GroupSettings::new(config, data_host.is_some()),
             clients,
             pubsub: PubSub::default(),
@@ -124,7 +116,6 @@ impl Node {
             feeds: PubSub::default(),
             replay: Default::default(),
             tracking: crate::Tracking::new(base.keyspace.stripes(), started as u64),
-            switchover: Default::default(),
             blocking: Blocking::default(),
             migrations: crate::Migrations::default(),
             exports: crate::Exports::default(),
@@ -132,8 +123,6 @@ impl Node {
             watches: crate::routed::watches::Watches::default(),
             shard_group: crate::ShardGroup::default(),
             scripts: crate::Scripts::default(),
-            monitors: Monitors::default(),
-            older_replicas: Default::default(),
             prefix_flushes: Default::default(),
             queue_watch: crate::command::queue_watch::QueueWatch::new(config.cluster_enabled),
             cluster: crate::ClusterSide::default(),

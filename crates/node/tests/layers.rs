@@ -12,9 +12,6 @@ const TYPES_OF_FLOWS: [&str; 4] = ["Node", "NodeCtx", "Session", "Worker"];
 
 /// Files of parts that still break the rules. This list may only shrink.
 const EXCEPTIONS: &[&str] = &[
-    "clients/info.rs",
-    "clients/monitors.rs",
-    "clients/older_replicas.rs",
     "memory/backlog.rs",
     "memory/client_buffers.rs",
     "memory/defrag.rs",

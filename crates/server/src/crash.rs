@@ -116,7 +116,7 @@ fn write_client(node: &Node) {
     let Some(stats) = node.base.stats.workers().get(worker) else { return };
     let id = stats.serving.load(Relaxed);
     // The table may be locked by the very thread that crashed.
-    let Some(client) = node.clients().try_get(id) else { return };
+    let Some(client) = node.clients.try_get(id) else { return };
     let last = client.last_command.load(Relaxed) as usize;
     let command = registry().by_index.get(last).map_or("NULL", |entry| entry.spec.name);
     let text = format!(

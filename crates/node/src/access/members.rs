@@ -2,9 +2,10 @@
 //!
 //! A member's login is no ACL user. No command lists, changes or replicates it, so a change of users never cuts the group.
 
-use super::{Access, UserCell};
+use super::Access;
 use crate::base::lock;
 use crate::clients::info::ClientInfo;
+use crate::clients::user::UserCell;
 use crate::{Node, Session};
 use acl::User;
 use commands::CommandError;
@@ -23,13 +24,6 @@ pub(super) type Members = BTreeMap<Vec<u8>, Vec<Arc<UserCell>>>;
 pub(super) const GUARDED: CommandError = CommandError::new(
     "DENIED The group has no password, and this machine is in protected mode. Run `redoubt group password --dir` on a machine.",
 );
-
-impl UserCell {
-    /// Whether this user can grant itself every right.
-    pub fn is_admin(&self) -> bool {
-        self.is_free() || self.may_run("acl|setuser", &[b"acl", b"setuser", self.name()])
-    }
-}
 
 impl Access {
     /// Marks this node as a part of `redoubt node`.
@@ -91,10 +85,10 @@ impl Node {
         for (name, retired) in old.iter().filter(|(_, retired)| !retired.is_empty()) {
             retired.iter().for_each(|cell| cell.set(User::new(false)));
             let valid = members.get(name).map(Vec::as_slice).unwrap_or_default();
-            for client in self.connections_of(name) {
+            for client in self.clients.of_user(name) {
                 let login = lock(&client.names).login.clone();
                 if !login.is_some_and(|login| valid.iter().any(|cell| Arc::ptr_eq(cell, &login))) {
-                    self.kill_client(&client);
+                    self.clients.kill(&client);
                 }
             }
         }
@@ -105,9 +99,9 @@ impl Node {
         let users = lock(&self.access.users);
         let Some(rules) = users.get(name).map(|cell| cell.rules()) else { return };
         let has_ended = |hash: &String| hashes.contains(hash) && !rules.passwords().contains(hash);
-        for client in self.connections_of(name) {
+        for client in self.clients.of_user(name) {
             if lock(&client.names).password_hash.as_ref().is_some_and(has_ended) {
-                self.kill_client(&client);
+                self.clients.kill(&client);
             }
         }
     }
@@ -115,7 +109,7 @@ impl Node {
     fn new_member(&self, name: &str, hash: &str) -> Option<Arc<UserCell>> {
         let mut user = User::everybody(self.catalog());
         user.apply(format!("#{hash}").as_bytes(), self.catalog()).ok()?;
-        Some(UserCell::new(name.as_bytes(), user))
+        Some(UserCell::new(&self.base, name.as_bytes(), user))
     }
 
     /// Makes this the login of replication, unless it is already.

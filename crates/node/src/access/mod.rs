@@ -16,13 +16,13 @@ mod sentinels;
 
 pub use proofs::ProofScope;
 
-use crate::base::lock;
 use crate::base::mailbox::Message;
+use crate::base::{Base, lock};
 use crate::clients::info::ClientInfo;
+use crate::clients::user::UserCell;
 use crate::exec::registry::{CommandRef, registry};
 use crate::{Node, Session};
 use acl::{Catalog, Context, Denied, Incident, Reason, User};
-use arc_swap::ArcSwap;
 use commands::CommandError;
 use config::{AclPubsubDefault, Config, LoadError, SourceLine};
 use resp::Args;
@@ -30,44 +30,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use stdx::UnixMs;
-
-/// One user, shared by all of their connections.
-#[derive(Debug)]
-pub struct UserCell {
-    name: Vec<u8>,
-    rules: ArcSwap<User>,
-    /// Nothing is forbidden: requests are not looked at.
-    free: AtomicBool,
-}
-
-impl UserCell {
-    fn new(name: &[u8], user: User) -> Arc<UserCell> {
-        let free = AtomicBool::new(user.is_free());
-        Arc::new(UserCell { name: name.to_vec(), rules: ArcSwap::from_pointee(user), free })
-    }
-
-    /// The name.
-    pub fn name(&self) -> &[u8] {
-        &self.name
-    }
-
-    /// The rules in force.
-    pub fn rules(&self) -> Arc<User> {
-        self.rules.load_full()
-    }
-
-    /// True if nothing is forbidden.
-    #[inline]
-    pub fn is_free(&self) -> bool {
-        self.free.load(Ordering::Acquire)
-    }
-
-    fn set(&self, user: User) {
-        let free = user.is_free();
-        self.rules.store(Arc::new(user));
-        self.free.store(free, Ordering::Release);
-    }
-}
 
 impl Session {
     fn set_user(&mut self, user: Arc<UserCell>, password: Option<&[u8]>) {
@@ -98,8 +60,10 @@ pub struct Access {
 
 impl Access {
     /// The user `default` alone, with the password of `requirepass`.
-    pub fn new(config: &Config) -> Access {
-        let default = UserCell::new(b"default", User::everybody(registry().specs.catalog(false)));
+    pub fn new(base: &Base) -> Access {
+        let config = &base.settings().config;
+        let default =
+            UserCell::new(base, b"default", User::everybody(registry().specs.catalog(false)));
         let users = BTreeMap::from([(b"default".to_vec(), Arc::clone(&default))]);
         let access = Access {
             users: Mutex::new(users),
@@ -369,15 +333,14 @@ impl Node {
         counter.fetch_add(1, Ordering::Relaxed);
         let max =
             usize::try_from(self.base.settings.load().config.acllog_max_len).unwrap_or(usize::MAX);
-        let last = client.last_command.load(Ordering::Relaxed) as usize;
-        let last = registry().by_index.get(last).map_or("NULL", |command| command.spec.name);
+
         let UnixMs(at) = now.unix();
         let incident = Incident {
             reason,
             context,
             object: object.to_vec(),
             username: username.to_vec(),
-            client: client.line(now.mono().0, last),
+            client: self.clients.describe(client, now.mono()),
             at,
         };
         lock(&self.access.log).add(incident, max);
@@ -452,28 +415,20 @@ impl Node {
     fn end_user(&self, cell: &UserCell, own: u64) -> bool {
         cell.set(User::new(false));
         let mut ends_own = false;
-        for client in self.connections_of(cell.name()) {
+        for client in self.clients.of_user(cell.name()) {
             if client.id == own {
                 client.killed.store(true, Ordering::Relaxed);
                 ends_own = true;
             } else {
-                self.kill_client(&client);
+                self.clients.kill(&client);
             }
         }
         ends_own
     }
 
-    fn connections_of(&self, name: &[u8]) -> Vec<Arc<ClientInfo>> {
-        let mut clients = self.clients.all();
-        clients.retain(|client| {
-            !client.master.load(Ordering::Relaxed) && lock(&client.names).user == name
-        });
-        clients
-    }
-
     /// Lets the owners of a user's connections end those that listen to what they may not.
     fn check_listeners_of(&self, name: &[u8]) {
-        for client in self.connections_of(name) {
+        for client in self.clients.of_user(name) {
             self.base.tell_worker(client.worker(), Message::CheckChannels { client: client.id });
         }
     }
@@ -524,7 +479,7 @@ impl Node {
                     }
                 }
                 None => {
-                    let cell = UserCell::new(&name, user);
+                    let cell = UserCell::new(&self.base, &name, user);
                     users.insert(name, cell);
                 }
             }
@@ -578,7 +533,7 @@ impl Node {
         match users.get(name) {
             Some(cell) => cell.set(user),
             None => {
-                users.insert(name.to_vec(), UserCell::new(name, user));
+                users.insert(name.to_vec(), UserCell::new(&self.base, name, user));
             }
         }
         Ok(())

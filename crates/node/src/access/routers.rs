@@ -2,10 +2,10 @@
 //!
 //! Invariant: such an address is only shown and matched. Rights depend on [`ClientInfo::peer`], and no channel has its trunk's login.
 
-use super::UserCell;
 use crate::Node;
 use crate::base::lock;
 use crate::clients::info::ClientInfo;
+use crate::clients::user::UserCell;
 use acl::{Context, Reason};
 use std::sync::Arc;
 

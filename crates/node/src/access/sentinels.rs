@@ -4,52 +4,15 @@
 //! with ordinary commands, and every sentinel's user can: REPLICAOF or SLAVEOF on a data node, and a vote request on
 //! a sentinel.
 
-use super::UserCell;
 use crate::Node;
-use crate::base::lock;
-use crate::clients::info::ClientInfo;
+use crate::clients::user::UserCell;
 use crate::command::pubsub::HELLO_CHANNEL;
-use crate::exec::registry::{CommandRef, registry};
+use crate::exec::registry::CommandRef;
 use acl::Denied;
-use resp::{Args, OwnedArgs};
+use resp::Args;
 
 /// A stopping master asks for a switchover on this channel, followed by a sentinel's ID.
 const HANDOVER_CHANNEL: &[u8] = b"__sentinel__:handover:";
-
-impl UserCell {
-    pub(super) fn may_run(&self, name: &str, words: &[&[u8]]) -> bool {
-        let command = registry().by_index.iter().find(|command| command.spec.name == name);
-        let (rules, args) = (self.rules.load(), OwnedArgs::from_parts(words));
-        command.is_some_and(|it| rules.check(0, it.spec, it.index, &args.as_args()).is_ok())
-    }
-
-    /// Whether this user may change a data node's role.
-    pub(crate) fn may_change_roles(&self) -> bool {
-        let may_order = |name: &str| self.may_run(name, &[name.as_bytes(), b"no", b"one"]);
-        self.is_free() || may_order("slaveof") || may_order("replicaof")
-    }
-
-    /// Whether this user may read the replication stream.
-    pub(crate) fn may_replicate(&self) -> bool {
-        self.is_free() || self.may_run("psync", &[b"psync", b"?", b"-1"])
-    }
-
-    fn may_ask_for_votes(&self) -> bool {
-        let request: [&[u8]; 2] = [b"sentinel", b"is-master-down-by-addr"];
-        self.is_free() || self.may_run("sentinel|is-master-down-by-addr", &request)
-    }
-}
-
-impl ClientInfo {
-    /// Whether this connection to a data node is a sentinel's: it has such a name, and its user may change roles.
-    pub fn is_sentinel(&self) -> bool {
-        let names = lock(&self.names);
-        let name = &names.name;
-        name.starts_with("sentinel-")
-            && (name.ends_with("-cmd") || name.ends_with("-pubsub"))
-            && names.login.as_ref().is_some_and(|user| user.may_change_roles())
-    }
-}
 
 impl Node {
     /// Whether this user may do here what sentinels do.

@@ -3,19 +3,32 @@
 //! The owning worker keeps [`crate::Session`]; this part is shared, and written so rarely or so
 //! cheaply (relaxed stores) that a command does not feel it.
 
-mod ids;
-
-pub(crate) use ids::Claim;
-
 use crate::base::lock;
-use crate::messages::tracking::Track;
 use keyspace::WatchFlag;
 use resp::Protocol;
-use std::collections::BTreeMap;
 use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed,
 };
 use std::sync::{Arc, Mutex};
+
+bitflags::bitflags! {
+    /// How a connection tracks; all bits clear if it does not.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct Track: u32 {
+        /// CLIENT TRACKING ON.
+        const ON = 1;
+        /// By prefixes.
+        const BCAST = 1 << 1;
+        /// Only reads after CLIENT CACHING YES.
+        const OPTIN = 1 << 2;
+        /// All reads but those after CLIENT CACHING NO.
+        const OPTOUT = 1 << 3;
+        /// Not told of its own changes.
+        const NOLOOP = 1 << 4;
+        /// The connection that messages are redirected to is gone.
+        const BROKEN = 1 << 5;
+    }
+}
 
 /// Bytes of a connection beside its buffers, about: the worker's part, this one, tables.
 const CLIENT_BYTES: u64 = 2048;
@@ -56,7 +69,7 @@ pub struct ClientNames {
     /// ACL user.
     pub user: Vec<u8>,
     /// That user's rights.
-    pub(crate) login: Option<Arc<crate::access::UserCell>>,
+    pub(crate) login: Option<Arc<crate::clients::user::UserCell>>,
     /// The hash of the password that it has logged in with.
     pub(crate) password_hash: Option<String>,
     /// The view that it last asked for with a master's name (`mymaster@outside`).
@@ -71,7 +84,7 @@ pub struct ClientInfo {
     /// Its number, never used again.
     pub id: u64,
     /// See [`ClientInfo::public_id`].
-    public_id: AtomicU64,
+    pub(super) public_id: AtomicU64,
     /// Index of the worker that owns it.
     worker: AtomicUsize,
     /// Peer's address, `ip:port`, or the socket's path with `:0`.
@@ -80,7 +93,7 @@ pub struct ClientInfo {
     pub via: Option<String>,
     /// Its router is believed about the client's address and ID.
     pub is_vouched_for: bool,
-    /// The ID by which its router has introduced itself, or else [`crate::exec::replay::UNNAMED`].
+    /// The ID by which its router has introduced itself, or else [`replay::UNNAMED`].
     pub router_id: u64,
     /// When its router's trunk last had input, monotonic milliseconds.
     pub router_heard_at: Option<Arc<AtomicU64>>,
@@ -153,9 +166,9 @@ pub struct ClientInfo {
     /// A replica or follower without JSON documents and Bloom filters.
     pub(crate) is_older: AtomicBool,
     /// Its part in exactly-once replay.
-    pub router: crate::exec::replay::RouterMarks,
+    pub router: replay::RouterMarks,
     /// Its part in the router's databases on a cluster.
-    pub databases: crate::exec::databases::Marks,
+    pub databases: super::databases::DatabaseMarks,
     /// Bytes that it has sent.
     pub net_in: AtomicU64,
     /// Bytes that were queued for it.
@@ -209,7 +222,7 @@ impl ClientInfo {
             addr,
             via: None,
             is_vouched_for: false,
-            router_id: crate::exec::replay::UNNAMED,
+            router_id: replay::UNNAMED,
             router_heard_at: None,
             public_id: AtomicU64::new(id),
             laddr,
@@ -427,71 +440,19 @@ impl ClientInfo {
             self.capa_field(),
         )
     }
-}
 
-/// All connections, by number.
-#[derive(Default)]
-pub struct Clients {
-    by_id: Mutex<BTreeMap<u64, Arc<ClientInfo>>>,
-    next_id: AtomicU64,
-    /// By public ID. Lock order: before `by_id`.
-    claimed: Mutex<BTreeMap<u64, ids::Claimed>>,
-    /// For those beyond the limits.
-    pub reservations: crate::clients::reserved::Reservations,
-}
-
-impl Clients {
-    /// IDs start at a random number below 2^28. A router hides failovers, and an ID that a client got from the former master should
-    /// not name a stranger in CLIENT KILL, UNBLOCK or TRACKING.
-    pub(crate) fn with_distinct_ids(run_id: &str) -> Clients {
-        let first = run_id.get(..7).and_then(|digits| u64::from_str_radix(digits, 16).ok());
-        Clients { next_id: AtomicU64::new(first.unwrap_or(0)), ..Clients::default() }
+    /// The letters of `capa=` in CLIENT LIST, which only clients that said something have: for all others
+    /// the line is Redis's.
+    pub(crate) fn capa_field(&self) -> &'static str {
+        if self.capa_redirect.load(Relaxed) { " capa=r" } else { "" }
     }
 
-    /// The next number.
-    pub fn next_id(&self) -> u64 {
-        let claimed = lock(&self.claimed);
-        loop {
-            let id = self.next_id.fetch_add(1, Relaxed) + 1;
-            if !claimed.contains_key(&id) {
-                return id;
-            }
-        }
-    }
-
-    /// Adds a connection.
-    pub fn add(&self, info: &Arc<ClientInfo>) {
-        lock(&self.by_id).insert(info.id, Arc::clone(info));
-    }
-
-    /// Removes a connection.
-    pub fn remove(&self, id: u64) {
-        let removed = lock(&self.by_id).remove(&id);
-        removed.inspect(|client| self.release_id(client));
-    }
-
-    /// One connection.
-    pub fn get(&self, id: u64) -> Option<Arc<ClientInfo>> {
-        lock(&self.by_id).get(&id).cloned()
-    }
-
-    /// One connection, if the table can be looked at without waiting.
-    pub fn try_get(&self, id: u64) -> Option<Arc<ClientInfo>> {
-        self.by_id.try_lock().ok()?.get(&id).cloned()
-    }
-
-    /// All connections, oldest first.
-    pub fn all(&self) -> Vec<Arc<ClientInfo>> {
-        lock(&self.by_id).values().cloned().collect()
-    }
-
-    /// How many there are.
-    pub fn len(&self) -> usize {
-        lock(&self.by_id).len()
-    }
-
-    /// True without any.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
+    /// Whether this connection to a data node is a sentinel's: it has such a name, and its user may change roles.
+    pub fn is_sentinel(&self) -> bool {
+        let names = lock(&self.names);
+        let name = &names.name;
+        name.starts_with("sentinel-")
+            && (name.ends_with("-cmd") || name.ends_with("-pubsub"))
+            && names.login.as_ref().is_some_and(|user| user.may_change_roles())
     }
 }

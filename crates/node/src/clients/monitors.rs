@@ -1,8 +1,7 @@
 //! The connections that have sent MONITOR.
 
-use crate::Node;
-use crate::base::lock;
 use crate::base::mailbox::Message;
+use crate::base::{Base, lock};
 use crate::clients::info::ClientInfo;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -28,10 +27,10 @@ impl Monitors {
     }
 
     /// The machines' own commands are kept from clients behind a router, to whom the group is one server.
-    pub fn send(&self, node: &Node, line: &str, is_internal: bool) {
+    pub fn send(&self, base: &Base, line: &str, is_internal: bool) {
         let is_shown = |client: &&Arc<ClientInfo>| !(is_internal && client.is_router.load(Relaxed));
         for client in lock(&self.clients).iter().filter(is_shown) {
-            node.base.tell_worker(
+            base.tell_worker(
                 client.worker(),
                 Message::Push { client: client.id, bytes: line.into() },
             );

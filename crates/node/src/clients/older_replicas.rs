@@ -4,8 +4,8 @@
 //! A replica such as Redis 7 or Valkey could not load such a key, so it gets no sync while one exists.
 
 use crate::base::lock;
+use crate::clients::Clients;
 use crate::clients::info::ClientInfo;
-use crate::{Node, Session};
 use commands::CommandError;
 use replication::ConnId;
 use resp::Args;
@@ -30,18 +30,18 @@ pub(crate) fn is_announced_by(args: &Args<'_>) -> bool {
         || (args.is(1, "rdb-only") && args.is(2, "1"))
 }
 
-impl Node {
+impl Clients {
     /// Judges a PSYNC. False if it must become a full sync.
     pub(crate) fn admit_reader(
         &self,
-        session: &Session,
+        client: &ClientInfo,
+        takes_types: bool,
         args: &Args<'_>,
     ) -> Result<bool, CommandError> {
-        let client = &session.info;
-        if session.handshake.takes_module_types || !args.is(0, "psync") {
+        if takes_types || !args.is(0, "psync") {
             return Ok(true);
         }
-        let address = self.ha.repl().master().announced(ConnId(client.id));
+        let address = self.base.ha.repl().master().announced(ConnId(client.id));
         let name = match (client.follower.load(Relaxed), address) {
             (false, Some((host, port))) => {
                 format!("the replica {}", stdx::show_host_port(&host, port as u16))
@@ -52,7 +52,7 @@ impl Node {
                 client.peer().rsplit_once(':').unwrap_or_default().0
             ),
         };
-        if self.keyspace.type_gate().admit_obstacle(client.id, name.clone()) {
+        if self.base.keyspace.type_gate().admit_obstacle(client.id, name.clone()) {
             client.is_older.store(true, Relaxed);
             return Ok(stdx::parse_u64(args.at(2))
                 .is_none_or(|next| next > self.older_replicas.closed_at.load(Relaxed)));
@@ -68,26 +68,27 @@ impl Node {
     /// A connection has ended.
     pub(crate) fn forget_older(&self, client: &ClientInfo) {
         if client.is_older.load(Relaxed) {
-            self.keyspace.type_gate().remove(client.id);
+            self.base.keyspace.type_gate().remove(client.id);
         }
     }
 
     /// Keeps the gate up to date. Call it several times a second, without stripes.
     pub fn tend_type_gate(&self) {
-        if !self.keyspace.type_gate().is_open() {
+        if !self.base.keyspace.type_gate().is_open() {
             return;
         }
-        self.keyspace
-            .close_unused_gate(|| self.older_replicas.closed_at.store(self.log.offset(), Relaxed));
+        self.base.keyspace.close_unused_gate(|| {
+            self.older_replicas.closed_at.store(self.base.log.offset(), Relaxed)
+        });
         self.dismiss_older_readers();
     }
 
     /// This node's master has opened the gate, although replicas or followers without these types read from this node.
     fn dismiss_older_readers(&self) {
-        let gate = self.keyspace.type_gate();
+        let gate = self.base.keyspace.type_gate();
         for id in gate.obstacles().into_iter().filter(|_| gate.is_open()) {
-            if let Some(client) = self.clients.get(id).filter(|it| it.replica.load(Relaxed)) {
-                self.kill_client(&client);
+            if let Some(client) = self.get(id).filter(|it| it.replica.load(Relaxed)) {
+                self.kill(&client);
             }
         }
     }

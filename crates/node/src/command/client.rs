@@ -9,9 +9,7 @@ use self::filter::Filter;
 use super::connection::valid_name;
 use crate::exec::block::EndWait;
 use crate::exec::registry::registry;
-use crate::{
-    After, ClientInfo, Message, Node, NodeCtx, NodeFn, PauseFor, ReplyMode, Session, Track, lock,
-};
+use crate::{After, ClientInfo, NodeCtx, NodeFn, PauseFor, ReplyMode, Session, Track, lock};
 use commands::args::timeout_ms;
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
 use resp::Args;
@@ -252,7 +250,7 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             client.killed.store(true, Relaxed);
             cx.worker.killed.push(client);
         } else {
-            cx.node.kill_client(&client);
+            cx.node.clients.kill(&client);
         }
     }
     match (args.len(), killed.len()) {
@@ -619,15 +617,3 @@ const HELP_LINES: &[&str] = &[
     "NO-TOUCH (ON|OFF)",
     "    Stop this connection's commands from updating LRU and LFU data.",
 ];
-
-impl Node {
-    /// Ends another connection, whatever is still queued for it. The link to the master has no
-    /// worker: its driver is woken and finds [`crate::StreamApplier::is_killed`].
-    pub fn kill_client(&self, client: &ClientInfo) {
-        client.killed.store(true, Relaxed);
-        match self.base.mailboxes.get(client.worker()) {
-            Some(mailbox) => mailbox.send(Message::Close { client: client.id, flush: false }),
-            None => self.ha.repl().wake_driver(),
-        }
-    }
-}

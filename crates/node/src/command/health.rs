@@ -19,7 +19,7 @@ pub enum InfoAccess {
 impl Node {
     /// Checks a user and password from `addr`. A refusal goes to ACL LOG.
     pub fn info_access(&self, addr: &str, login: Option<(&[u8], &[u8])>) -> InfoAccess {
-        let may_run = |user: &crate::access::UserCell| {
+        let may_run = |user: &crate::UserCell| {
             let args = resp::OwnedArgs::from_parts(&["info"]);
             let info = self.find_full(b"info");
             info.is_some_and(|info| self.check_user(user, 0, info, &args.as_args()).is_ok())

@@ -287,8 +287,11 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         || cx.keys.held().each().any(|it| (0..databases).any(|db| !it.db(db).is_empty()));
     cx.node.ha().admit_sync(args, has_keys).map_err(CommandError::new)?;
     let full_sync = resp::OwnedArgs::from_parts(&["PSYNC", "?", "-1"]);
-    let may_continue =
-        cx.node.admit_reader(cx.session, args)? & cx.node.admit_to_flushes(cx.session, args);
+    let may_continue = cx.node.clients.admit_reader(
+        &cx.session.info,
+        cx.session.handshake.takes_module_types,
+        args,
+    )? & cx.node.admit_to_flushes(cx.session, args);
     let args = if may_continue { *args } else { full_sync.as_args() };
     let pending_output = !cx.reply.is_empty();
     let info = std::sync::Arc::clone(&cx.session.info);

@@ -5,7 +5,7 @@
 
 pub(crate) mod databases;
 
-use crate::clients::info::Claim;
+use crate::clients::ids::Claim;
 use crate::exec::LOADING;
 use crate::exec::connection::HoldReason;
 use crate::exec::replay::watch::Watched;
@@ -208,7 +208,7 @@ impl<'a> Call<'a> {
         {
             // The router has lost that connection, which would stay subscribed until TCP gives up.
             old.router.interrupt();
-            node.kill_client(old);
+            node.clients.kill(old);
         }
         self.reply.integer(matches!(claim, Some(Claim::Granted | Claim::Replaces(_))).into());
         Ok(Next::Continue)

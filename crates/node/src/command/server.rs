@@ -169,7 +169,7 @@ pub const MONITOR: Command<NodeFn> = Command::new(
         }
         if !cx.session.is_monitor {
             cx.session.is_monitor = true;
-            cx.node.monitors.set(&cx.session.info, true);
+            cx.node.clients.monitors.set(&cx.session.info, true);
         }
         cx.reply.ok();
         Ok(After::Done)
@@ -438,7 +438,7 @@ impl Node {
             return;
         }
         session.is_monitor = false;
-        self.monitors.set(&session.info, false);
+        self.clients.monitors.set(&session.info, false);
     }
 
     /// A connection is gone: everything that remembers it forgets it.
@@ -460,7 +460,7 @@ impl Node {
         if std::mem::take(&mut session.routed.counts_for_router) {
             self.replay.routers.leave(session.info.router_id);
         }
-        self.forget_older(&session.info);
+        self.clients.forget_older(&session.info);
         self.clients.remove(session.id());
         self.forget_client_memory(&session.info);
         self.note_link_lost(&session.info);

@@ -140,7 +140,7 @@ fn unwatch(node: &Node, session: &mut Session) {
     let Some(watch) = session.watch.take() else { return };
     lock(&session.info.names).watch = None;
     for (db, key) in watch.all() {
-        node.forget(crate::exec::script::Later::Unwatch {
+        node.clients.clean_up(crate::clients::cleanup::Cleanup::Unwatch {
             db,
             key: Box::from(key),
             flag: Arc::clone(&watch.flag),

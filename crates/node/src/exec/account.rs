@@ -214,7 +214,7 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) {
-        if self.monitors.any() && session.arrived.is_none() {
+        if self.clients.monitors.any() && session.arrived.is_none() {
             self.feed_monitors_as(worker, session, command, args, None);
         }
     }
@@ -265,7 +265,7 @@ impl Node {
             && (args.len() == 1 || args.is(1, "2"))
             && (args.is(2, "router") || is_check);
         let is_internal = self.access.is_member(user) || (is_setup && self.access.is_machine());
-        self.monitors.send(self, &line, is_internal);
+        self.clients.monitors.send(&self.base, &line, is_internal);
     }
 }
 

@@ -8,11 +8,10 @@ mod claim;
 mod tests;
 
 use self::claim::Claim;
-use crate::access::UserCell;
 use crate::exec::connection::BlockedOn;
 use crate::exec::registry::CommandRef;
 use crate::exec::worker::Worker;
-use crate::{Message, Node, lock};
+use crate::{Message, Node, UserCell, lock};
 use commands::{Block, Group};
 use keyspace::{Keys, StripeMask};
 use replication::Position;
@@ -447,7 +446,7 @@ impl Node {
 
     fn stop_waiting(&self, blocked: &Blocked, block: &Block) {
         for key in &block.keys {
-            self.forget(crate::exec::script::Later::StopWaiting {
+            self.clients.clean_up(crate::clients::cleanup::Cleanup::StopWaiting {
                 db: blocked.db,
                 key: key.clone(),
                 ticket: blocked.ticket,

@@ -13,9 +13,9 @@
 //!
 //! Rejected: to hold the stripes until the answers are there; workers would stand still for them.
 
+use crate::clients::cleanup::Cleanup;
 use crate::exec::connection::BlockedOn;
 use crate::exec::registry::CommandRef;
-use crate::exec::script::Later;
 use crate::{Delivery, Message, Next, Node, NodeCtx, Parcel, Session, Worker, lock};
 use commands::{Flags, keys_of};
 use keyspace::WatchFlag;
@@ -211,7 +211,7 @@ impl Node {
     fn let_keys_go(&self, db: usize, keys: &[Sent]) {
         for Sent { key, changed, .. } in keys {
             let (key, flag) = (key.clone(), Arc::clone(changed));
-            self.forget(Later::Unwatch { db, key, flag });
+            self.clients.clean_up(Cleanup::Unwatch { db, key, flag });
         }
         let mut inner = lock(&self.migrations.inner);
         for sent in keys {

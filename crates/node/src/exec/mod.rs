@@ -254,7 +254,7 @@ impl Node {
             multi.push(command, args);
             let limit = worker.settings.config.client_query_buffer_limit;
             if multi.bytes as u64 > limit && caller.is_client() {
-                self.note_over_query_limit(&session.info);
+                self.clients.note_over_query_limit(&session.info);
                 return Next::Close;
             }
             session.publish_state();
@@ -264,7 +264,7 @@ impl Node {
         if worker.mode == Mode::EventLoop && self.is_always_long(command, args) {
             return Next::Long;
         }
-        if self.monitors.any()
+        if self.clients.monitors.any()
             && !is_shown_behind(command)
             && !std::mem::replace(&mut session.was_monitored, true)
         {

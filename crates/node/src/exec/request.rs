@@ -216,7 +216,7 @@ impl Node {
         self.after_pushes(worker);
         if worker.mode != Mode::EventLoop {
             worker.stats.locked_at_us.store(0, Relaxed);
-            self.do_later();
+            self.clients.finish_cleanup();
         }
         if !worker.changed.is_empty() {
             self.broadcast(&mut worker.changed, own);

@@ -192,7 +192,7 @@ impl Node {
             return None;
         };
         if matches!(redirect, Redirect::Moved(..) | Redirect::Ask(..))
-            && self.uses_tls(&session.info)
+            && self.clients.uses_tls(&session.info)
         {
             query.tls = true;
             if let Decision::Refuse(other) = routes.decide(slots(), query, found) {
@@ -229,7 +229,7 @@ impl Node {
         if client.is_router.load(Relaxed) || (!self.ha.is_replica() && self.cluster.has_slots()) {
             return None;
         }
-        let query = Query { tls: self.uses_tls(client), ..Query::default() };
+        let query = Query { tls: self.clients.uses_tls(client), ..Query::default() };
         match routes.decide([key_hash_slot(channel)], query, || Found { here: 1, missing: 0 }) {
             Decision::Refuse(redirect) => Some(self.redirection(routes, client, redirect)),
             Decision::Serve => Some(CommandError::owned(Redirect::TryAgain.to_string())),

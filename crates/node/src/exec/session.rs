@@ -1,12 +1,11 @@
 //! One connection's state, owned by its worker.
 
-use crate::access::{Access, UserCell};
 use crate::clients::info::ClientInfo;
 use crate::exec::connection::State;
 use crate::exec::registry::CommandRef;
 use crate::messages::pubsub::Topic;
-use crate::messages::tracking::Track;
 use crate::routed::session::RoutedSession;
+use crate::{Access, Track, UserCell};
 use keyspace::WatchFlag;
 use replication::Position;
 use resp::{OwnedArgs, Protocol};

@@ -36,7 +36,7 @@ impl Node {
         append: impl FnOnce(&mut Worker, usize),
     ) -> usize {
         worker.follow_settings(self);
-        if self.monitors.any() || worker.settings.config.cluster_slot_stats_enabled {
+        if self.clients.monitors.any() || worker.settings.config.cluster_slot_stats_enabled {
             return 0;
         }
         let mut mask = StripeMask::default();

@@ -121,7 +121,7 @@ impl Node {
             (_, Access::Unconfirmed) => hold(Hold::Unconfirmed),
             // Libraries ask for the master again when a connection closes, but hand most errors to the application.
             (_, Access::CutOff) => {
-                self.kill_client(&session.info);
+                self.clients.kill(&session.info);
                 hold(Hold::Unconfirmed)
             }
             (_, Access::Refuse | Access::ServeReads) => {

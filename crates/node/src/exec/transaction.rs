@@ -126,7 +126,7 @@ impl Node {
         }
         request.commit(self, worker, session, None, &mut keys, Some(reply));
         drop(keys);
-        worker.killed.drain(..).for_each(|client| self.kill_client(&client));
+        worker.killed.drain(..).for_each(|client| self.clients.kill(&client));
         if caller.is_client()
             && multi.queue.iter().any(|(command, _)| command.spec.name == "flushall")
         {

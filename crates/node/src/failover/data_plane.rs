@@ -126,18 +126,20 @@ impl DataPlane for Node {
             ClientOrder::ReleaseWaiters => self.release_waiters(),
             ClientOrder::EndWaits => self.end_all_waits(),
             ClientOrder::RecallSilentPops => self.recall_silent_pops(),
-            ClientOrder::NotifyBegun => self.tell_failing_over(),
-            ClientOrder::NotifyAborted => self.tell_failed_over(),
-            ClientOrder::NotifyMoved => self.tell_moving(),
+            ClientOrder::NotifyBegun => self.clients.tell_failing_over(),
+            ClientOrder::NotifyAborted => self.clients.tell_failed_over(),
+            ClientOrder::NotifyMoved => {
+                self.clients.tell_moving(|client| self.master_address(client))
+            }
             ClientOrder::ForwardHeld { leaving } => {
                 self.base.tell_workers(|| Message::ForwardHeld { leaving })
             }
-            ClientOrder::Dismiss => self.dismiss_clients(),
+            ClientOrder::Dismiss => self.clients.dismiss_clients(),
             ClientOrder::CloseDismissed => self.base.tell_workers(|| Message::CutClients),
-            ClientOrder::CloseStranded => self.close_stranded(),
-            ClientOrder::CloseListeners => self.close_listeners(true),
-            ClientOrder::CloseDirectListeners => self.close_listeners(false),
-            ClientOrder::CloseOthers(except) => self.close_clients_of_master(except),
+            ClientOrder::CloseStranded => self.clients.close_stranded(),
+            ClientOrder::CloseListeners => self.clients.close_listeners(true),
+            ClientOrder::CloseDirectListeners => self.clients.close_listeners(false),
+            ClientOrder::CloseOthers(except) => self.clients.close_clients_of_master(except),
         }
     }
 
@@ -161,7 +163,7 @@ impl DataPlane for Node {
     }
 
     fn has_notified_clients(&self) -> bool {
-        self.notified_clients().next().is_some()
+        self.clients.notified_clients().next().is_some()
     }
 
     fn may_forward(&self) -> bool {

@@ -53,12 +53,6 @@ impl Node {
         .then(|| CommandError::new(NOT_MASTER))
     }
 
-    /// Whether any router is connected for a client.
-    pub fn has_routers(&self) -> bool {
-        let serves = |it: &ClientInfo| it.is_router.load(Relaxed) && !it.databases.has_layout();
-        self.clients.all().iter().any(|client| serves(client))
-    }
-
     /// Whether the blocked client is a router.
     pub(crate) fn is_router(&self, blocked: &Blocked) -> bool {
         self.clients.get(blocked.client).is_some_and(|client| client.is_router.load(Relaxed))
@@ -95,13 +89,5 @@ impl Node {
         }
         let WaitFor::Keys { command, .. } = &blocked.what else { return None };
         self.send_to_master(self.clients.get(blocked.client)?.as_ref(), command.spec.flags)
-    }
-}
-
-impl ClientInfo {
-    /// The letters of `capa=` in CLIENT LIST, which only clients that said something have: for all others
-    /// the line is Redis's.
-    pub(crate) fn capa_field(&self) -> &'static str {
-        if self.capa_redirect.load(Relaxed) { " capa=r" } else { "" }
     }
 }

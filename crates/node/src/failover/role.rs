@@ -2,8 +2,6 @@
 
 mod clients;
 
-pub(crate) use clients::SwitchoverClients;
-
 use crate::{ClientInfo, Node, Session};
 use role::{ExpectedMaster, Input, Message};
 use std::sync::atomic::Ordering::Relaxed;

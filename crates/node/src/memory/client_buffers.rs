@@ -8,10 +8,10 @@
 //!
 //! Source: redis 7.0 `server.c:updateClientMemUsageAndBucket`, `networking.c:evictClients`.
 
+use crate::Node;
 use crate::base::lock;
 use crate::clients::info::{ClientInfo, ClientKind};
 use crate::memory::Buffer;
-use crate::{Node, registry};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -136,17 +136,18 @@ impl Node {
         largest.sort_by_cached_key(|(bytes, client)| {
             std::cmp::Reverse((*bytes, Some(client.worker()) == worker, client.id))
         });
-        let now = self.base.host.now().mono().0;
+        let now = self.base.host.now().mono();
         for (_, client) in largest {
             if self.client_memory_total() <= limit {
                 return;
             }
-            let last = client.last_command.load(Relaxed) as usize;
-            let command = registry().by_index.get(last).map_or("NULL", |entry| entry.spec.name);
-            self.base.host.log(2, &format!("Evicting client: {}", client.line(now, command)));
+
+            self.base
+                .host
+                .log(2, &format!("Evicting client: {}", self.clients.describe(&client, now)));
             lock(&self.client_memory.going).push((client.id, footprint(&client)));
             self.client_memory.evicted.fetch_add(1, Relaxed);
-            self.kill_client(&client);
+            self.clients.kill(&client);
             // Its memory is as good as free.
             self.count_client(&client, 0);
         }

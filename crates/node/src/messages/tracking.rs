@@ -24,7 +24,7 @@
 
 use crate::base::lock;
 use crate::base::mailbox::Message;
-use crate::clients::info::ClientInfo;
+use crate::clients::info::{ClientInfo, Track};
 use crate::{Node, Session};
 use hashbrown::HashTable;
 use keyspace::Keyspace;
@@ -36,25 +36,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use stdx::Prng;
 use structures::hash::hash_bytes;
-
-bitflags::bitflags! {
-    /// How a connection tracks; all bits clear if it does not.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct Track: u32 {
-        /// CLIENT TRACKING ON.
-        const ON = 1;
-        /// By prefixes.
-        const BCAST = 1 << 1;
-        /// Only reads after CLIENT CACHING YES.
-        const OPTIN = 1 << 2;
-        /// All reads but those after CLIENT CACHING NO.
-        const OPTOUT = 1 << 3;
-        /// Not told of its own changes.
-        const NOLOOP = 1 << 4;
-        /// The connection that messages are redirected to is gone.
-        const BROKEN = 1 << 5;
-    }
-}
 
 /// Messages of RESP2 connections come on this channel.
 const CHANNEL: &str = "__redis__:invalidate";

@@ -424,7 +424,7 @@ impl Node {
             let query = Query {
                 readonly: client.readonly.load(Ordering::Relaxed),
                 reads_only: !command.spec.flags.contains(commands::Flags::WRITE),
-                tls: self.uses_tls(&client),
+                tls: self.clients.uses_tls(&client),
                 ..Query::default()
             };
             // What it waits for would be written: with the cluster down that does not come.
@@ -453,7 +453,7 @@ impl Node {
             self.clients.get(blocked.client).filter(|_| block.on_removal && missing > 0)?;
         let found = cluster::Keys { here: block.keys.len() - missing, missing };
         // Who waits for a slot that is on its way here has said ASKING.
-        let query = Query { asking: true, tls: self.uses_tls(&client), ..Query::default() };
+        let query = Query { asking: true, tls: self.clients.uses_tls(&client), ..Query::default() };
         let slots = block.keys.iter().map(|key| key_hash_slot(key));
         match routes.decide(slots, query, || found) {
             cluster::Decision::Refuse(redirect) => {
@@ -461,13 +461,6 @@ impl Node {
             }
             cluster::Decision::Serve => None,
         }
-    }
-
-    /// A connection's side of the cluster: TLS or not. Its own address tells by which port it came.
-    pub(crate) fn uses_tls(&self, client: &crate::clients::info::ClientInfo) -> bool {
-        let tls_port = self.base.settings.load().config.tls_port;
-        let port = client.laddr.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
-        tls_port != 0 && !client.unix && port == Some(tls_port)
     }
 
     /// How many keys a slot has here, in all databases.

@@ -194,6 +194,11 @@ impl Node {
         }
         sweep.is_behind.store(false, Relaxed);
     }
+
+    /// Takes a stripe, unless that would mean waiting for a script that runs too long.
+    pub(crate) fn hold_unless_busy(&self, stripe: usize) -> Option<Held<'_>> {
+        self.keyspace.hold_unless(StripeMask::of(stripe), &|| self.scripts.is_busy())
+    }
 }
 
 #[cfg(test)]

@@ -109,7 +109,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         }
         tools.aof.watch(node);
         node.check_tracking();
-        node.do_later();
+        node.clients.finish_cleanup();
         if memory_cron.run(node, ROUND, is_active || round.is_multiple_of(40)) {
             active_in = round;
         }
@@ -122,9 +122,9 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         }
         if round.is_multiple_of(4) {
             node.sample_rates();
-            node.limit_pushes();
+            node.clients.limit_pushes();
             node.base.check_hot_keys();
-            node.tend_type_gate();
+            node.clients.tend_type_gate();
             node.search_queues();
             if is_active || round.is_multiple_of(40) || node.keyspace.taken().next().is_some() {
                 rehash(node, round as usize / 4);

@@ -53,7 +53,7 @@ pub fn run(shared: &Arc<Shared>, number: u64, until: MonoMs) -> bool {
     let has_successor = node.ha.role().ask(RoleMachine::has_successor);
     // A router that has not heard of the successor may be sending a write, whose outcome an exit would leave unknown.
     let until = until.min(node.base.now().mono() + ROUTERS_MS);
-    while has_successor && node.has_routers() && node.base.now().mono() < until {
+    while has_successor && node.clients.has_routers() && node.base.now().mono() < until {
         os::thread::sleep(LOOK);
     }
     has_successor

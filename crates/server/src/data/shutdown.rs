@@ -150,7 +150,7 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
     let begun = Instant::now();
     // TLS holds bytes that the log counts as sent.
     let replicas: Vec<_> = node
-        .clients()
+        .clients
         .all()
         .into_iter()
         .filter(|client| client.replica.load(Ordering::Relaxed))

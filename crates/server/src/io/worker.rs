@@ -602,7 +602,7 @@ impl EventLoop {
         let EventLoop { shared, worker, conns, .. } = self;
         let Some(conn) = conns.get_mut(at) else { return };
         if conn.over_hard_limit(&worker.settings.config, 0) {
-            shared.node.note_over_output_limit(&conn.session.info);
+            shared.node.clients.note_over_output_limit(&conn.session.info);
             return self.close(at);
         }
         let flushed = if conn.pending_output() > 0 {
@@ -614,7 +614,7 @@ impl EventLoop {
         conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
         let over = conn.over_limit(&shared.node, &worker.settings.config, worker.now.mono().0);
         if over {
-            shared.node.note_over_output_limit(&conn.session.info);
+            shared.node.clients.note_over_output_limit(&conn.session.info);
         }
         if flushed == Flush::Broken || over || (flushed == Flush::Done && conn.closing) {
             self.close(at);

@@ -3,9 +3,9 @@
 
 use super::login::WAITING;
 use super::shards;
-use crate::access::{UserCell, set_password};
+use crate::access::set_password;
 use crate::command::server::set_rules;
-use crate::{After, ClientInfo, Message, Node, NodeCtx};
+use crate::{After, ClientInfo, Message, Node, NodeCtx, UserCell};
 use acl::User;
 use commands::CommandError;
 use config::{Directive, SetRules};

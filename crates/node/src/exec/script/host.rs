@@ -175,7 +175,7 @@ impl Host for ScriptHost<'_, '_> {
             }
             return Err(error);
         }
-        let shown = self.node.monitors.any();
+        let shown = self.node.clients.monitors.any();
         if !self.has_all() && !self.prepare_call(command, &args, shown) {
             return Err(Vec::new());
         }

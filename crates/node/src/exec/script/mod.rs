@@ -8,13 +8,13 @@
 mod cache;
 mod group;
 mod host;
-mod later;
+
 mod run;
 mod share;
 mod store;
 
 pub(crate) use group::flush;
-pub(crate) use later::Later;
+
 pub(crate) use run::{EvalBy, Evaluator, Found, Recent, declared, eval, fcall, load, mentions};
 pub(crate) use share::ScriptStart;
 pub use store::{Fate, Functions, RestorePolicy, Running, Script, ScriptMemory, Scripts};

@@ -194,10 +194,6 @@ pub struct Scripts {
     pub(crate) late: AtomicUsize,
     /// Bytes of the interpreters of all workers, by worker.
     pub(crate) vm_eval: Mutex<BTreeMap<usize, u64>>,
-    /// `later` may have entries.
-    pub(super) has_later: AtomicBool,
-    /// What could not be done while stripes were held for long.
-    pub(super) later: Mutex<Vec<super::Later>>,
     /// Bytes of the functions' interpreter.
     pub(crate) vm_functions: AtomicU64,
     /// Scripts may call DEBUG and blocking commands (DEBUG SET-DISABLE-DENY-SCRIPTS).

@@ -197,14 +197,14 @@ impl Write for FanOut<'_> {
 
 /// Without the rest of the data the connection is of no use.
 fn drop_replica(node: &Node, conn: ConnId) {
-    let Some(client) = node.clients().get(conn.0) else { return };
+    let Some(client) = node.clients.get(conn.0) else { return };
     let text = format!("Disconnecting slow replica (full sync): {}", client.addr);
     crate::log::write(WARNING, &text);
-    node.kill_client(&client);
+    node.clients.kill(&client);
 }
 
 fn wake_owner(node: &Node, conn: ConnId) {
-    if let Some(client) = node.clients().get(conn.0) {
+    if let Some(client) = node.clients.get(conn.0) {
         node.base.tell_worker(client.worker(), node::Message::PumpReplicas);
     }
 }
@@ -265,7 +265,7 @@ pub fn run(
 fn open_queues(shared: &Shared, job: JobId, conns: &[ConnId]) -> Vec<Reader> {
     let open = |&conn: &ConnId| {
         let queue = shared.queues.open(job, conn.0);
-        if shared.node.clients().get(conn.0).is_none() {
+        if shared.node.clients.get(conn.0).is_none() {
             // It has gone before it had a queue that could be closed.
             shared.queues.drop_conn(conn.0);
         }
@@ -293,7 +293,7 @@ fn refusal(node: &Node, job: JobId, filter: RdbFilter) -> Option<(String, String
     let conns = node.ha.repl().master().without_field_times(job);
     let peers: Vec<String> = conns
         .iter()
-        .filter_map(|conn| node.clients().get(conn.0))
+        .filter_map(|conn| node.clients.get(conn.0))
         .map(|client| client.addr.clone())
         .collect();
     let why = format!(
@@ -340,7 +340,7 @@ fn by_file(
 
 fn end_sending(node: &Node, conn: ConnId, error: &io::Error) {
     crate::log::write(WARNING, &format!("Sending the snapshot to a replica failed: {error}"));
-    if let Some(client) = node.clients().get(conn.0) {
-        node.kill_client(&client);
+    if let Some(client) = node.clients.get(conn.0) {
+        node.clients.kill(&client);
     }
 }

@@ -105,7 +105,7 @@ impl EventLoop {
         }
         let settings = node.base.shared_settings();
         let config = &settings.config;
-        let is_full = node.clients().len() >= config.maxclients as usize;
+        let is_full = node.clients.len() >= config.maxclients as usize;
         let needs_seat = node.access().is_machine()
             && routed.is_none()
             && (is_full || !DESCRIPTORS.allows_client(stream.fd()));
@@ -125,7 +125,7 @@ impl EventLoop {
         let is_unix = peer.is_none();
         let peer_text = peer.map_or_else(|| format!("{local}:0"), addr::show);
         let local = if is_unix { format!("{local}:0") } else { local };
-        let id = node.clients().next_id();
+        let id = node.clients.next_id();
         let now = self.worker.now.mono().0;
         let mut info =
             ClientInfo::new(id, self.worker.index, peer_text, local, stream.fd(), is_unix, now);
@@ -135,16 +135,16 @@ impl EventLoop {
             info.router_heard_at.clone_from(&routed.heard_at);
         }
         let info = Arc::new(info);
-        node.clients().add(&info);
+        node.clients.add(&info);
         node.base.stats.count_accepted();
         let mut session = node.new_session(info);
         if needs_seat {
             let (reservation, displaced) =
-                node.clients().reservations.take(id, now, DESCRIPTORS.spare_per_port());
+                node.clients.reservations.take(id, now, DESCRIPTORS.spare_per_port());
             session.reservation = Some(Box::new(reservation));
-            for client in displaced.into_iter().filter_map(|id| node.clients().get(id)) {
+            for client in displaced.into_iter().filter_map(|id| node.clients.get(id)) {
                 node.base.stats.count_rejected();
-                node.kill_client(&client);
+                node.clients.kill(&client);
             }
         }
         let mut conn = Conn::new(stream, session);

@@ -88,7 +88,7 @@ impl EventLoop {
                 continue;
             }
             if conn.over_limit(&self.shared.node, &settings.config, now.mono().0) {
-                self.shared.node.note_over_output_limit(&conn.session.info);
+                self.shared.node.clients.note_over_output_limit(&conn.session.info);
                 close.push(at);
                 continue;
             }

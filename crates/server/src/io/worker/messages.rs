@@ -195,7 +195,7 @@ impl EventLoop {
             postponed.bytes += bytes.len();
             let waiting = postponed.bytes;
             if conn.over_hard_limit(&self.worker.settings.config, waiting) {
-                self.shared.node.note_over_output_limit(&conn.session.info);
+                self.shared.node.clients.note_over_output_limit(&conn.session.info);
                 self.close(at);
             }
             return;

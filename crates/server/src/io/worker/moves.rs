@@ -171,7 +171,7 @@ impl EventLoop {
 
     /// Sends a message on to the worker that has its connection now.
     pub(super) fn send_on(&self, client: u64, message: Message) {
-        let Some(info) = self.shared.node.clients().get(client) else { return };
+        let Some(info) = self.shared.node.clients.get(client) else { return };
         let owner = info.worker();
         if owner != self.worker.index {
             self.shared.node.base.tell_worker(owner, message);

@@ -569,7 +569,7 @@ pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mu
         }
     }
     if conn.over_hard_limit(&worker.settings.config, len) {
-        node.note_over_output_limit(&conn.session.info);
+        node.clients.note_over_output_limit(&conn.session.info);
         reply.buffer_mut().clear();
         return false;
     }
@@ -583,7 +583,7 @@ pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mu
         return false;
     }
     if conn.over_limit(node, &worker.settings.config, worker.now.mono().0) {
-        node.note_over_output_limit(&conn.session.info);
+        node.clients.note_over_output_limit(&conn.session.info);
         return false;
     }
     true
@@ -593,7 +593,7 @@ pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mu
 fn is_too_long(node: &Node, worker: &Worker, conn: &Conn, bytes: &[u8]) -> bool {
     let too_long = bytes.len() as u64 > worker.settings.config.client_query_buffer_limit;
     if too_long {
-        node.note_over_query_limit(&conn.session.info);
+        node.clients.note_over_query_limit(&conn.session.info);
     }
     too_long
 }

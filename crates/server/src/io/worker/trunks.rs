@@ -283,7 +283,7 @@ impl EventLoop {
             return;
         }
         let (node, handover) = (&self.shared.node, &self.shared.handover);
-        let is_full = node.clients().len() + handover.trunks.count()
+        let is_full = node.clients.len() + handover.trunks.count()
             > self.worker.settings.config.maxclients as usize;
         self.trunks.inbound.retain(|_, Inbound { trunk, router_id, .. }| {
             node.replay().routers.hear(*router_id, Some(trunk.heard_at()));

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a public ID names at most one connection, and a claim never takes it from another client.
 
-use super::{ClientInfo, Clients};
+use super::Clients;
+use super::info::ClientInfo;
 use crate::base::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -80,7 +81,7 @@ mod tests {
 
     #[test]
     fn an_id_follows_its_client_and_never_names_a_stranger() {
-        let clients = Clients::default();
+        let clients = Clients::new(&crate::base::testkit::base(|_| {}).0);
         let holder = |id| clients.by_public_id(id).map(|client| client.id);
         let [_stranger, first] = [(); 2].map(|()| connect(&clients));
         assert!(matches!(clients.claim_id(&first, 1, Some(b"a")), Claim::Taken));
