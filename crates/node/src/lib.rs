@@ -77,7 +77,7 @@ pub use ha::{
     replica_options,
 };
 pub use memory::client_buffers::size_class;
-pub use memory::{Buffer, DefragStats};
+pub use memory::{Buffer, DefragStats, Memory};
 pub use messages::pubsub::{PubSub, Topic};
 pub use messages::tracking::{Tracking, TrackingCounts};
 pub use node::Node;

@@ -6,8 +6,8 @@ use crate::exec::block::Blocking;
 use crate::exec::registry::registry;
 use crate::exec::sentinel_mode::SentinelMode;
 use crate::messages::pubsub::PubSub;
-use crate::writers::evict::Eviction;
-use crate::{Base, DataHost, NodeOptions, Storage};
+use crate::{Base, DataHost, Memory, MemoryLimit, NodeOptions, Storage, lock};
+
 use config::Config;
 use keyspace::Keyspace;
 use replication::Log;
@@ -50,12 +50,8 @@ pub struct Node {
     pub(crate) prefix_flushes: crate::exec::databases::PrefixFlushes,
     pub(crate) queue_watch: crate::command::queue_watch::QueueWatch,
     pub(crate) cluster: crate::ClusterSide,
-    /// What is done about `maxmemory`.
-    pub(crate) eviction: Eviction,
-    /// Memory outside the keyspace.
-    pub(crate) memory: crate::memory::Memory,
-    /// What connections cost.
-    pub(crate) client_memory: crate::memory::client_buffers::ClientMemory,
+    /// The limits on memory, and what gives way to them.
+    pub memory: Arc<Memory>,
     /// How far active expiry has come.
     pub(crate) expiry: crate::writers::expiry::Expiry,
     /// Set when this node is a sentinel.
@@ -102,6 +98,7 @@ impl Node {
         let (config, started) = (&base.shared_settings().config, base.started);
         let storage = Storage::new(&base, data_host.clone().map(|host| host as _));
         let clients = Clients::new(&base);
+        let memory = Memory::new(&base, &storage, &clients);
         Node {
             keyspace: Arc::clone(&base.keyspace),
             log: Arc::clone(&base.log),
@@ -126,9 +123,7 @@ impl Node {
             prefix_flushes: Default::default(),
             queue_watch: crate::command::queue_watch::QueueWatch::new(config.cluster_enabled),
             cluster: crate::ClusterSide::default(),
-            eviction: Eviction::new(started as u64),
-            memory: crate::memory::Memory::default(),
-            client_memory: Default::default(),
+            memory,
             expiry: Default::default(),
             sentinel: OnceLock::new(),
             data_host,
@@ -154,5 +149,20 @@ impl Node {
     #[inline]
     pub fn data_host(&self) -> &dyn DataHost {
         self.data_host.as_deref().expect("a sentinel runs no data command")
+    }
+
+    /// Tells the node how much memory the process may have, at the start and when that changes.
+    pub fn set_memory_limit(&self, limit: MemoryLimit) {
+        if self.memory.set_limit(limit) {
+            self.publish_settings();
+            self.memory.free_memory();
+        }
+    }
+
+    /// Tells workers of a switch that their settings are made of, beside the configuration.
+    pub(crate) fn publish_settings(&self) {
+        let _one_at_a_time = lock(&self.base.config_lock);
+        let config = self.base.settings.load().config.clone();
+        self.set_config(config);
     }
 }

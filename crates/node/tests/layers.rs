@@ -12,11 +12,6 @@ const TYPES_OF_FLOWS: [&str; 4] = ["Node", "NodeCtx", "Session", "Worker"];
 
 /// Files of parts that still break the rules. This list may only shrink.
 const EXCEPTIONS: &[&str] = &[
-    "memory/backlog.rs",
-    "memory/client_buffers.rs",
-    "memory/defrag.rs",
-    "memory/mod.rs",
-    "memory/requests.rs",
     "access/announced.rs",
     "access/members.rs",
     "access/mod.rs",

@@ -322,7 +322,7 @@ impl Driver {
                     }
                 }
             }
-            Action::ExtendBacklog(is_on) => node.for_each(|it| it.extend_backlog(is_on)),
+            Action::ExtendBacklog(is_on) => node.for_each(|it| it.memory.extend_backlog(is_on)),
             Action::SetCutOff(is_on) => {
                 node.for_each(|it| it.set_cut_off(is_on));
                 roles.router.iter().for_each(|it| it.role().set_cut_off(is_on))

@@ -152,9 +152,9 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
         unsaved: (config.appendonly && node.storage.aof.state() != node::AofState::On)
             .then(|| "the AOF is not written yet".into()),
         can_shrink_aof: config.appendonly && node.storage.aof.sizes().0 > data_bytes,
-        memory_used: node.counted_memory(),
+        memory_used: node.memory.counted_memory(),
         memory_limit: limits.into_iter().find(|limit| *limit > 0),
-        is_out_of_memory: node.is_out_of_memory(),
+        is_out_of_memory: node.memory.is_out_of_memory(),
         evicts: matches!(
             config.maxmemory_policy,
             AllkeysLfu | AllkeysLrm | AllkeysLru | AllkeysRandom

@@ -467,13 +467,6 @@ const HELP_LINES: &[&str] = &[
 ];
 
 impl Node {
-    /// Tells workers of a switch that their settings are made of, beside the configuration.
-    pub(crate) fn publish_settings(&self) {
-        let _one_at_a_time = lock(&self.base.config_lock);
-        let config = self.base.settings.load().config.clone();
-        self.set_config(config);
-    }
-
     /// CONFIG REWRITE with a line for every directive.
     fn rewrite_whole_config(&self) -> std::result::Result<(), String> {
         let old = self.data_host().read_config_file()?;

@@ -69,7 +69,7 @@ impl Node {
             "paused"
         } else if self.has_busy_script() {
             "busy-script"
-        } else if self.is_out_of_memory() {
+        } else if self.memory.is_out_of_memory() {
             "out-of-memory"
         } else {
             return None;

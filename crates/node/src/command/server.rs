@@ -321,7 +321,7 @@ impl Node {
             // Who has set an address sees it in the next reply.
             self.cluster_settings_changed();
         }
-        self.evict_clients(None);
+        self.memory.evict_clients(None);
         if names.iter().any(|name| matches!(*name, "appendonly" | "appendfsync")) {
             self.storage.set_file_gate();
         }
@@ -368,10 +368,10 @@ const CONFIG_RESETSTAT: Command<NodeFn> = Command::new(
     |cx, _| {
         cx.node.base.stats.reset();
         cx.node.cluster.slot_stats.reset();
-        cx.node.client_memory.evicted.store(0, Ordering::Relaxed);
+        cx.node.memory.reset_evicted_clients();
         cx.node.storage.persistence.reset_stats();
         cx.node.storage.aof.reset_stats();
-        cx.node.eviction.reset_exceeded(cx.worker.now.mono_us);
+        cx.node.memory.eviction.reset_exceeded(cx.worker.now.mono_us);
         cx.node.memory.defrag.reset(cx.worker.now.mono_us);
         cx.node.scripts.reset_stats();
         cx.node.ha.repl().master().reset_stats();
@@ -462,7 +462,7 @@ impl Node {
         }
         self.clients.forget_older(&session.info);
         self.clients.remove(session.id());
-        self.forget_client_memory(&session.info);
+        self.memory.count_client(&session.info, 0);
         self.note_link_lost(&session.info);
     }
 }

@@ -90,10 +90,15 @@ impl Node {
                 && !matches!(spec.name, "exec" | "discard" | "quit" | "reset"));
         let budget = &worker.settings.memory;
         let queued = || session.multi.as_ref().map_or(0, |multi| multi.bytes);
-        let fits = || self.can_store(budget, args.encoded().map_or(0, <[u8]>::len) + queued());
+        let fits =
+            || self.memory.can_store(budget, args.encoded().map_or(0, <[u8]>::len) + queued());
         // A script may write, and a sentinel's orders must not wait.
         let may_grow = needs_memory || (may_replicate && flags.contains(Flags::NO_MANDATORY_KEYS));
-        if !worker.has_room && may_grow && self.expects_memory() && !session.info.is_sentinel() {
+        if !worker.has_room
+            && may_grow
+            && self.memory.expects_memory()
+            && !session.info.is_sentinel()
+        {
             return Admission::Held(HoldReason::Memory);
         }
         if needs_memory && (!worker.has_room || (budget.is_limited() && !fits())) {

@@ -21,7 +21,7 @@ use crate::{CommandEntry, Next, Node, Session, Worker};
 use ::replay::{Ending, is_refusal};
 use commands::Flags;
 use keyspace::Held;
-use resp::{Args, Reply, ReplyMark};
+use resp::{Args, Reply};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A numbered write that may run. It must be passed to [`conclude`] before its stripes are released.
@@ -63,7 +63,7 @@ pub(crate) fn conclude(
         || worker.stats.dirty.load(Relaxed) != dirty
         || (!node.records() && reply.is_some_and(|reply| !is_refusal(reply)));
     let Some(reply) = reply.filter(|_| has_effect) else { return node.replay.cancel(permit) };
-    let fits = |bytes| node.has_memory_for(bytes);
+    let fits = |bytes| node.memory.has_memory_for(bytes);
     let limit = worker.settings.config.replay_max_bytes as usize;
     permit.store(numbering, reply, limit, fits, &mut worker.record.replies);
 }
@@ -96,11 +96,6 @@ pub(crate) fn may_write(command: &CommandEntry, args: &Args<'_>) -> bool {
     flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE)
         && !flags.contains(Flags::READONLY)
         && !(command.spec.name == "publish" && args.at(1) == HELLO_CHANNEL)
-}
-
-/// The reply since `mark`, or nothing if an output limit has cut it off.
-pub(crate) fn whole(reply: &Reply, mark: ReplyMark) -> &[u8] {
-    if reply.is_over_limit() { &[] } else { reply.since(mark) }
 }
 
 /// Any free stripe. Role changes and snapshots take all of them.

@@ -5,8 +5,8 @@
 //! `maxmemory`, so it never causes an eviction or an `OOM`.
 
 use super::Buffer;
-use crate::Node;
 use crate::base::settings::Settings;
+use crate::memory::Memory;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Several servers may share a host without knowing, so free memory alone is no safe bound.
@@ -18,27 +18,27 @@ pub(super) struct Fitted {
     is_extended: AtomicBool,
 }
 
-impl Node {
+impl Memory {
     /// Lets the backlog grow into free memory, so that a replica that is away can return with a partial sync.
     pub fn extend_backlog(&self, is_extended: bool) {
-        self.memory.backlog.is_extended.store(is_extended, Relaxed);
+        self.backlog.is_extended.store(is_extended, Relaxed);
         self.fit_backlog(&self.base.settings.load());
     }
 
     /// For a start, which holds so many bytes of the AOF's end: how many it may keep beyond `repl-backlog-size`.
     pub fn backlog_extension_max(&self, held: u64) -> u64 {
         self.free_memory();
-        let size = self.log.stats().size;
+        let size = self.base.log.stats().size;
         self.allowance(Buffer::Elastic, held).saturating_sub(size).min(EXTENSION_BYTES_MAX)
     }
 
     /// True if the backlog has become smaller.
     pub(crate) fn fit_backlog(&self, settings: &Settings) -> bool {
         let (budget, configured) = (&settings.memory, settings.config.repl_backlog_size);
-        let log = self.log.stats();
+        let log = self.base.log.stats();
         let held = log.memory_bytes.min(log.size);
         let mut size = configured.min(self.allowance(Buffer::Elastic, held));
-        let awaits_replica = self.memory.backlog.is_extended.load(Relaxed);
+        let awaits_replica = self.backlog.is_extended.load(Relaxed);
         let mut extension = match awaits_replica || log.archived.is_some() {
             true => self.allowance(Buffer::Elastic, log.memory_bytes).saturating_sub(size),
             false => 0,
@@ -52,13 +52,13 @@ impl Node {
             extension = extension.min(free.saturating_sub(size) / 2);
         }
         if (extension, awaits_replica) != (log.extension, log.awaits_replica) {
-            self.log.set_backlog_extension(extension, awaits_replica);
+            self.base.log.set_backlog_extension(extension, awaits_replica);
         }
         if size != log.size {
-            self.log.set_backlog_size(size);
+            self.base.log.set_backlog_size(size);
         }
         let is_cut = size < configured && log.histlen >= size;
-        if is_cut && !self.memory.backlog.has_warned.swap(true, Relaxed) {
+        if is_cut && !self.backlog.has_warned.swap(true, Relaxed) {
             let line = "repl-backlog-size does not fit beside the data, so the backlog keeps less. INFO shows its size as repl_backlog_size.";
             self.base.host.log(3, line);
         }

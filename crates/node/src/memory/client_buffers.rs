@@ -4,14 +4,13 @@
 //! moved to another size class, and again from time to time: so a request that leaves a connection
 //! as it was costs one comparison. The sum is kept in one place. Who notices that it is above the
 //! limit ends the largest connections until it is not. Their workers close them behind the next read;
-//! until then no key is evicted for their bytes ([`Node::clients_that_go`]).
+//! until then no key is evicted for their bytes ([`Memory::clients_that_go`]).
 //!
 //! Source: redis 7.0 `server.c:updateClientMemUsageAndBucket`, `networking.c:evictClients`.
 
-use crate::Node;
 use crate::base::lock;
 use crate::clients::info::{ClientInfo, ClientKind};
-use crate::memory::Buffer;
+use crate::memory::{Buffer, Memory};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -28,7 +27,7 @@ pub(crate) struct ClientMemory {
     /// Id and bytes of evicted connections, until it is seen that their workers have closed them.
     going: Mutex<Vec<(u64, u64)>>,
     /// Connections that were ended.
-    pub(crate) evicted: AtomicU64,
+    evicted: AtomicU64,
 }
 
 /// The size class of a connection: eight of them double the bytes, all below 4 KiB are one.
@@ -46,7 +45,7 @@ fn footprint(client: &ClientInfo) -> u64 {
     client.memory() / 4 * 5
 }
 
-impl Node {
+impl Memory {
     /// Takes note of what a connection holds: bytes of its read and write buffers, and of the
     /// arguments that wait. True if that may have made it too much for all of them.
     pub fn account_client(&self, info: &ClientInfo, input: u64, output: u64, argv: u64) -> bool {
@@ -66,12 +65,8 @@ impl Node {
         self.clients_are_too_much()
     }
 
-    /// Ends the account of a connection that is gone.
-    pub fn forget_client_memory(&self, info: &ClientInfo) {
-        self.count_client(info, 0);
-    }
-
-    fn count_client(&self, info: &ClientInfo, new: u64) {
+    /// Sets the bytes that count for a connection; 0 once it is gone.
+    pub(crate) fn count_client(&self, info: &ClientInfo, new: u64) {
         let old = info.accounted.swap(new, Relaxed);
         // Both numbers were or will be part of the sum, which cannot fall below zero in the end.
         self.client_memory.total.fetch_add(new.wrapping_sub(old), Relaxed);
@@ -154,6 +149,11 @@ impl Node {
         if is_configured && self.client_memory_total() > limit {
             self.base.host.log(3, "Over client maxmemory after evicting all evictable clients");
         }
+    }
+
+    /// CONFIG RESETSTAT
+    pub(crate) fn reset_evicted_clients(&self) {
+        self.client_memory.evicted.store(0, Relaxed);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Source: redis 7.0 `defrag.c:computeDefragCycles`.
 
-use crate::Node;
+use crate::memory::Memory;
 use config::Config;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -63,12 +63,7 @@ impl DefragStats {
     }
 }
 
-impl Node {
-    /// The counters of active defragmentation.
-    pub fn defrag_stats(&self) -> &DefragStats {
-        &self.memory.defrag
-    }
-
+impl Memory {
     /// The percentage of a core for defragmentation, given the bytes in use and those wasted beside them; 0 for none.
     /// Near the hard limit it runs even without `activedefrag`, or writes would be refused for memory that nobody uses.
     pub fn defrag_effort(&self, allocated: u64, waste: u64) -> u32 {
@@ -81,7 +76,7 @@ impl Node {
 
     /// Whether buffers have begun to give way.
     pub fn is_near_hard_limit(&self) -> bool {
-        self.memory.last_free() < 2 * self.base.settings.load().memory.reserve() as i64
+        self.last_free() < 2 * self.base.settings.load().memory.reserve() as i64
     }
 }
 

@@ -12,22 +12,24 @@
 mod backlog;
 pub(crate) mod client_buffers;
 mod defrag;
+pub(crate) mod eviction;
 
 pub(crate) mod requests;
 
 pub use defrag::DefragStats;
 
-use crate::Node;
-use crate::base::lock;
 use crate::base::memory_limits::{LARGE_BYTES, MemoryBudget, MemoryLimit};
 use crate::base::settings::Settings;
-use std::sync::OnceLock;
+use crate::base::{Base, lock};
+use crate::clients::Clients;
+use crate::storage::Storage;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 /// Between two measurements, requests bring at most this fraction of the memory that is left.
 const UNMEASURED_DIVISOR: u64 = 16;
 
-/// [`Node::free_memory`] without a hard limit.
+/// [`Memory::free_memory`] without a hard limit.
 const UNLIMITED: i64 = i64::MAX / 4;
 
 /// What gives way near the hard limit, in this order.
@@ -41,13 +43,16 @@ pub enum Buffer {
     Clients,
 }
 
-/// The state of this module.
-pub(crate) struct Memory {
+/// What the node knows of its memory.
+pub struct Memory {
+    base: Arc<Base>,
+    storage: Arc<Storage>,
+    clients: Arc<Clients>,
     /// Resident bytes beyond those in use, at the last measurement.
     overhead: AtomicU64,
     /// The bytes of all requests until then.
     measured_input: AtomicU64,
-    /// The last result of [`Node::free_memory`].
+    /// The last result of [`Memory::free_memory`].
     free: AtomicI64,
     /// Since when that is negative, monotonic microseconds; 0 = it is not.
     short_since_us: AtomicU64,
@@ -56,12 +61,22 @@ pub(crate) struct Memory {
     backlog: backlog::Fitted,
     /// Present once the container's or the machine's memory is known.
     gauge: OnceLock<&'static requests::Gauge>,
-    pub(crate) defrag: DefragStats,
+    client_memory: client_buffers::ClientMemory,
+    pub(crate) eviction: eviction::Eviction,
+    /// The counters of active defragmentation.
+    pub defrag: DefragStats,
 }
 
-impl Default for Memory {
-    fn default() -> Memory {
-        Memory {
+impl Memory {
+    pub(crate) fn new(
+        base: &Arc<Base>,
+        storage: &Arc<Storage>,
+        clients: &Arc<Clients>,
+    ) -> Arc<Memory> {
+        Arc::new(Memory {
+            base: Arc::clone(base),
+            storage: Arc::clone(storage),
+            clients: Arc::clone(clients),
             overhead: AtomicU64::new(0),
             measured_input: AtomicU64::new(0),
             free: AtomicI64::new(UNLIMITED),
@@ -69,13 +84,21 @@ impl Default for Memory {
             limits_replicas: AtomicBool::new(false),
             backlog: backlog::Fitted::default(),
             gauge: OnceLock::new(),
+            client_memory: Default::default(),
+            eviction: eviction::Eviction::new(base.started as u64),
             defrag: DefragStats::default(),
-        }
+        })
     }
-}
 
-impl Memory {
-    /// [`Node::free_memory`] as of its last call.
+    /// Takes the process's limit. True if it has changed, so that the settings must be derived again.
+    pub(crate) fn set_limit(&self, limit: MemoryLimit) -> bool {
+        let has_changed = std::mem::replace(&mut *lock(&self.base.memory_limit), limit) != limit;
+        if has_changed && limit.total() > 0 {
+            self.gauge.get_or_init(|| requests::Gauge::leak(&self.base.host)).set_limit(limit);
+        }
+        has_changed
+    }
+    /// [`Memory::free_memory`] as of its last call.
     #[inline]
     pub(crate) fn last_free(&self) -> i64 {
         self.free.load(Relaxed)
@@ -95,21 +118,7 @@ impl Memory {
     }
 }
 
-impl Node {
-    /// Tells the node how much memory the process may have, at the start and when that changes.
-    pub fn set_memory_limit(&self, limit: MemoryLimit) {
-        if std::mem::replace(&mut *lock(&self.base.memory_limit), limit) != limit {
-            if limit.total() > 0 {
-                self.memory
-                    .gauge
-                    .get_or_init(|| requests::Gauge::leak(&self.base.host))
-                    .set_limit(limit);
-            }
-            self.publish_settings();
-            self.free_memory();
-        }
-    }
-
+impl Memory {
     /// What an operator should know about `maxmemory` and the container's limit.
     pub fn memory_warning(&self) -> Option<String> {
         let Settings { config, memory, .. } = &**self.base.settings.load();
@@ -128,22 +137,22 @@ impl Node {
 
     /// Takes a measurement of the resident memory that the kernel cannot reclaim.
     pub fn note_resident(&self, bytes: u64) {
-        if let Some(gauge) = self.memory.gauge.get() {
+        if let Some(gauge) = self.gauge.get() {
             gauge.note_resident(bytes);
         }
-        self.memory.overhead.store(bytes.saturating_sub(self.base.host.used_memory()), Relaxed);
-        self.memory.measured_input.store(self.input_bytes(), Relaxed);
+        self.overhead.store(bytes.saturating_sub(self.base.host.used_memory()), Relaxed);
+        self.measured_input.store(self.input_bytes(), Relaxed);
     }
 
     fn input_bytes(&self) -> u64 {
         self.base.stats.sum(|worker| &worker.net_input)
     }
 
-    /// [`Node::free_memory`], after a new measurement if many requests have come since the last. A cache that evicts as much
+    /// [`Memory::free_memory`], after a new measurement if many requests have come since the last. A cache that evicts as much
     /// as it stores still grows, because the freed blocks stay resident.
     pub(crate) fn recent_free_memory(&self, budget: &MemoryBudget) -> i64 {
         let free = self.free_memory();
-        let unmeasured = self.input_bytes().abs_diff(self.memory.measured_input.load(Relaxed));
+        let unmeasured = self.input_bytes().abs_diff(self.measured_input.load(Relaxed));
         if unmeasured < (free.max(0) as u64 + budget.reserve()) / UNMEASURED_DIVISOR {
             return free;
         }
@@ -158,19 +167,19 @@ impl Node {
     pub fn free_memory(&self) -> i64 {
         let budget = self.base.settings.load().memory;
         let taken =
-            || budget.reserve() + self.base.host.used_memory() + self.memory.overhead.load(Relaxed);
+            || budget.reserve() + self.base.host.used_memory() + self.overhead.load(Relaxed);
         let free = if budget.hard == 0 { UNLIMITED } else { budget.hard as i64 - taken() as i64 };
-        self.memory.free.store(free, Relaxed);
-        if (free < 0) != (self.memory.short_since_us.load(Relaxed) != 0) {
+        self.free.store(free, Relaxed);
+        if (free < 0) != (self.short_since_us.load(Relaxed) != 0) {
             let since = if free < 0 { self.base.host.mono_us().max(1) } else { 0 };
-            self.memory.short_since_us.store(since, Relaxed);
+            self.short_since_us.store(since, Relaxed);
         }
         free
     }
 
     /// For how long no memory has been free.
     pub(crate) fn shortage_ms(&self) -> u64 {
-        match self.memory.short_since_us.load(Relaxed) {
+        match self.short_since_us.load(Relaxed) {
             0 => 0,
             since => self.base.host.mono_us().saturating_sub(since) / 1000,
         }
@@ -179,8 +188,7 @@ impl Node {
     /// The most that a buffer may hold now without the process being killed, given the bytes that it has.
     pub fn allowance(&self, buffer: Buffer, held: u64) -> u64 {
         let reserve = self.base.settings.load().memory.reserve();
-        let up_to =
-            |margin: u64| held.saturating_add_signed(self.memory.last_free() - margin as i64);
+        let up_to = |margin: u64| held.saturating_add_signed(self.last_free() - margin as i64);
         match buffer {
             // Only half, because what it frees stays resident for a while.
             Buffer::Elastic => (up_to(2 * reserve) / 2).max(1 << 20),
@@ -221,21 +229,21 @@ impl Node {
     pub fn fit_buffers(&self) {
         let settings = self.base.settings.load_full();
         self.free_memory();
-        self.memory.gauge.get().inspect(|gauge| gauge.refresh());
+        self.gauge.get().inspect(|gauge| gauge.refresh());
         self.fit_backlog(&settings);
         let configured = settings.config.client_output_buffer_limit.replica.hard_bytes;
-        let allowed = self.allowance(Buffer::Replica, self.log.stats().histlen);
+        let allowed = self.allowance(Buffer::Replica, self.base.log.stats().histlen);
         let is_lower = allowed < if configured == 0 { settings.memory.hard } else { configured };
         // CONFIG SET stores its options under this lock, and they must not be replaced with older ones.
-        if (is_lower || self.memory.limits_replicas.load(Relaxed))
+        if (is_lower || self.limits_replicas.load(Relaxed))
             && let Ok(_config) = self.base.config_lock.try_lock()
         {
             let mut options = ha::master_options(&self.base.settings.load().config);
             if is_lower {
                 options.output_limit.hard_bytes = allowed;
             }
-            self.ha.repl().master().set_options(self.base.host.now().mono(), options);
-            self.memory.limits_replicas.store(is_lower, Relaxed);
+            self.base.ha.repl().master().set_options(self.base.host.now().mono(), options);
+            self.limits_replicas.store(is_lower, Relaxed);
         }
     }
 }

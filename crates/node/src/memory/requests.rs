@@ -178,5 +178,10 @@ pub(crate) fn storable(reply: &mut Reply, start: ReplyMark) -> &[u8] {
     if bytes >= LARGE_BYTES && reply.quota().take(bytes).is_err() {
         return &[];
     }
-    crate::exec::replay::whole(reply, start)
+    whole(reply, start)
+}
+
+/// The reply since `mark`, or nothing if an output limit has cut it off.
+pub(crate) fn whole(reply: &Reply, mark: ReplyMark) -> &[u8] {
+    if reply.is_over_limit() { &[] } else { reply.since(mark) }
 }

@@ -122,10 +122,10 @@ fn loading_a_library_is_bounded_like_a_script() {
 #[test]
 fn an_old_measurement_refuses_no_request() {
     let kit = full_node();
-    assert!(!kit.node.has_memory_for(1 << 20));
+    assert!(!kit.node.memory.has_memory_for(1 << 20));
     lock(&kit.notes).memory.used_memory = 0;
-    kit.node.note_resident(LIMIT);
-    assert!(kit.node.free_memory() < 0 && kit.node.has_memory_for(1 << 20));
+    kit.node.memory.note_resident(LIMIT);
+    assert!(kit.node.memory.free_memory() < 0 && kit.node.memory.has_memory_for(1 << 20));
 }
 
 #[test]

@@ -388,7 +388,7 @@ impl Driver {
         }
         let held = self.logins.as_ref().map_or(0, |logins| logins.held_bytes(conn));
         let waiting = self.links.waiting_on(conn) + held;
-        let allowed = node.allowance(node::Buffer::Replica, waiting as u64);
+        let allowed = node.memory.allowance(node::Buffer::Replica, waiting as u64);
         let limit = match node.base.settings().config.cluster_link_sendbuf_limit {
             0 => allowed,
             configured => configured.min(allowed),

@@ -61,13 +61,13 @@ impl MemoryCron {
     pub fn run(&mut self, node: &Node, slept: Duration, may_have_changed: bool) -> bool {
         self.follow_limit(node);
         let budget = node.base.settings().memory;
-        if budget.hard > 0 && (may_have_changed || node.is_near_hard_limit()) {
-            if node.is_near_hard_limit() {
+        if budget.hard > 0 && (may_have_changed || node.memory.is_near_hard_limit()) {
+            if node.memory.is_near_hard_limit() {
                 memory::purge();
             }
-            node.note_resident(memory::resident_anonymous());
+            node.memory.note_resident(memory::resident_anonymous());
         }
-        node.fit_buffers();
+        node.memory.fit_buffers();
         node.check_memory();
         self.defragger.run(node, slept)
     }
@@ -86,7 +86,7 @@ impl MemoryCron {
             || high != self.high
         {
             let warnings = [
-                node.memory_warning(),
+                node.memory.memory_warning(),
                 throttle_warning(node.base.settings().memory.data, self.high),
             ];
             let warning =
@@ -125,12 +125,14 @@ fn measure() -> (u64, u64) {
 impl Defragger {
     fn run(&mut self, node: &Node, slept: Duration) -> bool {
         let is_enabled = node.base.settings().config.activedefrag;
-        if (is_enabled || node.is_near_hard_limit()) && self.measured.elapsed() >= MEASURE_PERIOD {
+        if (is_enabled || node.memory.is_near_hard_limit())
+            && self.measured.elapsed() >= MEASURE_PERIOD
+        {
             self.measured = Instant::now();
             self.plan(node, is_enabled);
         }
         let Some(pass) = &mut self.pass else { return false };
-        let effort = node.defrag_stats().effort().min(75);
+        let effort = node.memory.defrag.effort().min(75);
         if !(is_enabled || pass.is_forced) || pass.work(node, slept * effort / (100 - effort)) {
             self.end(node);
         }
@@ -140,13 +142,13 @@ impl Defragger {
     /// Begins a pass if that is due. As in Redis, the effort of a running pass only rises.
     fn plan(&mut self, node: &Node, is_enabled: bool) {
         let (allocated, waste) = measure();
-        let effort = node.defrag_effort(allocated, waste);
+        let effort = node.memory.defrag_effort(allocated, waste);
         self.fruitless
             .take_if(|(at, left)| at.elapsed() >= RETRY || waste.abs_diff(*left) > *left / 8);
-        if effort <= node.defrag_stats().effort() || self.fruitless.is_some() {
+        if effort <= node.memory.defrag.effort() || self.fruitless.is_some() {
             return;
         }
-        node.defrag_stats().set_effort(effort, node.base.now().mono_us);
+        node.memory.defrag.set_effort(effort, node.base.now().mono_us);
         self.pass.get_or_insert_with(|| {
             let text = format!("Starting active defrag: {waste} bytes wasted beside {allocated}");
             crate::log::write(VERBOSE, &text);
@@ -163,7 +165,7 @@ impl Defragger {
         let is_whole = pass.stripe == node.keyspace.stripes();
         self.fruitless = (is_whole && waste.abs_diff(pass.waste) <= pass.waste / 8)
             .then(|| (Instant::now(), waste));
-        node.defrag_stats().set_effort(0, node.base.now().mono_us);
+        node.memory.defrag.set_effort(0, node.base.now().mono_us);
         crate::log::write(VERBOSE, &format!("Active defrag done: {waste} bytes wasted"));
     }
 }
@@ -180,7 +182,7 @@ impl Pass {
             held.hand_on();
             let [hits, misses] =
                 [&mut self.at.key_hits, &mut self.at.key_misses].map(std::mem::take);
-            node.defrag_stats().add([step.hits, step.misses, hits, misses]);
+            node.memory.defrag.add([step.hits, step.misses, hits, misses]);
             if is_done {
                 (self.stripe, self.at) = (self.stripe + 1, StripeDefrag::default());
             }

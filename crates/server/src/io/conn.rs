@@ -146,7 +146,7 @@ impl Conn {
     #[inline]
     pub fn hold_to_limit(&mut self, node: &Node) {
         if self.account(node) {
-            node.evict_clients(Some(self.session.info.worker()));
+            node.memory.evict_clients(Some(self.session.info.worker()));
         }
     }
 
@@ -163,7 +163,7 @@ impl Conn {
         let [input, output, argv] =
             [self.input.capacity() + unread, self.output.memory() + undelivered, self.argv_bytes]
                 .map(|n| n as u64);
-        node.account_client(&self.session.info, input, output, argv)
+        node.memory.account_client(&self.session.info, input, output, argv)
     }
 
     /// True while no request may be run.

@@ -107,7 +107,8 @@ impl Memory {
         } else {
             0
         };
-        let used = node.counted_memory().saturating_sub(log.memory_bytes.min(log.size)) + backlog;
+        let used =
+            node.memory.counted_memory().saturating_sub(log.memory_bytes.min(log.size)) + backlog;
         Memory {
             source: (
                 number("used_memory").saturating_sub(number("mem_not_counted_for_evict")),

@@ -135,7 +135,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     let log_bytes = src.node.log.stats().memory_bytes;
     let pending = src.node.base.stats.lazyfree_pending.load(Relaxed).max(0) as u64;
     out.integers(&[
-        ("mem_not_counted_for_evict", src.node.not_counted_for_evict()),
+        ("mem_not_counted_for_evict", src.node.memory.not_counted_for_evict()),
         ("mem_replication_backlog", report.backlog),
         ("mem_total_replication_buffers", log_bytes),
         ("mem_clients_slaves", report.clients_slaves),

@@ -52,9 +52,9 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     out.add("expired_time_cap_reached_count", expiry.cut_short);
     out.add("expire_cycle_cpu_milliseconds", expiry.usec / 1000);
     out.add("evicted_keys", keyspace.evicted);
-    out.add("evicted_clients", src.node.evicted_clients());
+    out.add("evicted_clients", src.node.memory.evicted_clients());
     out.add("evicted_scripts", node.scripts.evicted());
-    let (exceeded, present) = src.node.eviction.exceeded_ms(src.now.mono_us);
+    let (exceeded, present) = src.node.memory.eviction.exceeded_ms(src.now.mono_us);
     out.integers(&[
         ("total_eviction_exceeded_time", exceeded),
         ("current_eviction_exceeded_time", present),

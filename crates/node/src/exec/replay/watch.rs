@@ -108,7 +108,8 @@ impl<'a> Watched<'a> {
             _ if node.replay.has_flaw(Flaw::NoWatchSearch) => Some(false),
             Mode::EventLoop => replay::has_changed(&self.0, &stream, &written),
             _ => {
-                let bytes_max = node.allowance(Buffer::Elastic, 0).min(SEARCH_BYTES_MAX) as usize;
+                let bytes_max =
+                    node.memory.allowance(Buffer::Elastic, 0).min(SEARCH_BYTES_MAX) as usize;
                 node.replay.changes.has_changed(&self.0, &stream, &written, (tenure, bytes_max))
             }
         };

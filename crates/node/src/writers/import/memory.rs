@@ -42,9 +42,9 @@ impl ImportApplier {
     /// Refuses keys of this size unless they fit. A full cache may evict for them, except in a plain cluster with `group-settings`.
     pub fn check_memory(node: &Node, needed: u64) -> Result<(), String> {
         let settings = node.base.shared_settings();
-        let mut room = u64::try_from(node.free_memory()).unwrap_or(0);
+        let mut room = u64::try_from(node.memory.free_memory()).unwrap_or(0);
         if settings.memory.data > 0 {
-            room = room.min(settings.memory.data.saturating_sub(node.counted_memory()));
+            room = room.min(settings.memory.data.saturating_sub(node.memory.counted_memory()));
         }
 
         if needed > room

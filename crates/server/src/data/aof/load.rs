@@ -268,7 +268,7 @@ impl Part<'_> {
                 worker.now = node.base.now();
             }
             count += 1;
-            tail.review_bound(|held| node.backlog_extension_max(held));
+            tail.review_bound(|held| node.memory.backlog_extension_max(held));
             match reader.next_event() {
                 Ok(AofEvent::Command(args)) => {
                     let start = multi.map_or(before, |(at, _)| at);

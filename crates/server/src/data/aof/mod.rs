@@ -234,7 +234,7 @@ impl AofControl {
     /// (7.0 `server.c:processCommand`). Who has a full disk would lose the copy in memory, too.
     fn bound_replica(&self, node: &Node) {
         let pending = if node.ha.is_replica() { node.log.file_pending_bytes() as u64 } else { 0 };
-        let allowed = node.allowance(node::Buffer::Replica, pending);
+        let allowed = node.memory.allowance(node::Buffer::Replica, pending);
         let max = match node.base.settings().config.replica_aof_memory_max {
             0 => allowed,
             configured => configured.min(allowed),

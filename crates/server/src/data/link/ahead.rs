@@ -42,7 +42,7 @@ impl Limits {
         };
         let share = if files > 0 { settings.memory.share() } else { u64::MAX };
         Limits {
-            memory: configured.min(share).min(node.allowance(node::Buffer::Elastic, held)),
+            memory: configured.min(share).min(node.memory.allowance(node::Buffer::Elastic, held)),
             files,
         }
     }

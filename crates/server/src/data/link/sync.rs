@@ -121,7 +121,7 @@ impl LinkDriver {
         let beside = match node.base.settings().config.repl_diskless_load {
             // It may have to wait for long, and the node has to answer meanwhile.
             _ if kept || needs_file => None,
-            ReplDisklessLoad::Swapdb if node.has_memory_for_second_copy() => Some(true),
+            ReplDisklessLoad::Swapdb if node.memory.has_memory_for_second_copy() => Some(true),
             ReplDisklessLoad::OnEmptyDb if node.keyspace.key_count() == 0 => Some(false),
             _ if has_disk_failed && !may_have_data(node) => Some(false),
             _ => None,
@@ -499,7 +499,7 @@ fn replace_data(
     load: impl FnOnce(&Node) -> Result<LoadReport, String>,
 ) -> Result<LoadedData, String> {
     let lazily =
-        node.base.settings().config.replica_lazy_flush && node.has_memory_for_second_copy();
+        node.base.settings().config.replica_lazy_flush && node.memory.has_memory_for_second_copy();
     let old = load::take_all(node);
     node.end_all_waits();
     match lazily {

@@ -77,7 +77,7 @@ impl<'a> Aside<'a> {
             self.node.base.settings().config.snapshot_memory_max,
             self.node.keyspace.snapshot_held(),
         );
-        (max > 0 && held > max) || held > self.node.allowance(node::Buffer::Elastic, held)
+        (max > 0 && held > max) || held > self.node.memory.allowance(node::Buffer::Elastic, held)
     }
 
     /// Takes away what writers left in all stripes, and keeps within the limit as far as that is up to what waits.

@@ -56,7 +56,7 @@ pub fn run(node: &Node, export: &Export) {
         0 => u64::MAX,
         bytes => bytes,
     };
-    let limit = limit.min(node.allowance(node::Buffer::Replica, 0));
+    let limit = limit.min(node.memory.allowance(node::Buffer::Replica, 0));
     let mut kept = node.base.keep_log();
     let mut started = |mark: SnapshotMark| {
         export.begin(node.log.cursor_at(mark.offset), limit);

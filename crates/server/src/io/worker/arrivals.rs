@@ -156,7 +156,7 @@ impl EventLoop {
         }
         let at = self.conns.insert(conn);
         if self.conns[at].account_now(&node) {
-            node.evict_clients(None);
+            node.memory.evict_clients(None);
         }
         self.by_client.insert(id, at);
         self.watch(at);

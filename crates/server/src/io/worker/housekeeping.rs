@@ -118,8 +118,8 @@ impl EventLoop {
             resume |= conn.session.is_held();
         }
         close.into_iter().for_each(|at| self.close(at));
-        if self.shared.node.clients_are_too_much() {
-            self.shared.node.evict_clients(None);
+        if self.shared.node.memory.clients_are_too_much() {
+            self.shared.node.memory.evict_clients(None);
         }
         self.balance();
         self.tend_trunks();

@@ -38,7 +38,7 @@ impl EventLoop {
                             self.send_on(client, Message::Push { client, bytes: bytes.to_vec() });
                         }
                         // Each receiver gets a copy, so those that are evicted must free theirs first.
-                        if self.shared.node.evicted_clients() != self.evictions_seen {
+                        if self.shared.node.memory.evicted_clients() != self.evictions_seen {
                             self.close_evicted();
                         }
                     }

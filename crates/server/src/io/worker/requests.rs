@@ -288,7 +288,7 @@ impl EventLoop {
                 self.again.push(at);
             }
         }
-        if self.shared.node.evicted_clients() != self.evictions_seen {
+        if self.shared.node.memory.evicted_clients() != self.evictions_seen {
             self.close_evicted();
         }
         self.flush_channels_if_late();
@@ -297,8 +297,8 @@ impl EventLoop {
     /// Their messages come only behind all connections that are ready, each of which may grow to the limit and push out the one before.
     #[cold]
     pub(super) fn close_evicted(&mut self) {
-        self.evictions_seen = self.shared.node.evicted_clients();
-        for (id, _) in self.shared.node.clients_that_go() {
+        self.evictions_seen = self.shared.node.memory.evicted_clients();
+        for (id, _) in self.shared.node.memory.clients_that_go() {
             if let Some(&at) = self.by_client.get(&id) {
                 self.close(at);
             }
@@ -399,7 +399,7 @@ fn run_batches(
             }
             if ahead.batch.is_empty() {
                 alive = !is_too_long(node, worker, conn, rest);
-                if alive && !node.has_memory_for(rest.len()) {
+                if alive && !node.memory.has_memory_for(rest.len()) {
                     refuse_large_request(node, conn, reply);
                 }
                 break;

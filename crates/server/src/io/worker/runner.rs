@@ -41,7 +41,7 @@ impl Job {
     pub(super) fn book_replies(&mut self, node: &Node) {
         let (info, bytes) = (&self.session.info, self.reply.buffer_mut().capacity() as u64);
         let output = info.output_bytes.load(Relaxed) + bytes;
-        node.account_client(info, 0, output, self.input.len() as u64);
+        node.memory.account_client(info, 0, output, self.input.len() as u64);
         os::memory::settle_thread();
     }
 

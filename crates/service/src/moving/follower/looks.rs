@@ -164,7 +164,7 @@ impl Follower {
         } else {
             format!(
                 "The data {}",
-                crate::moving::memory_shortage(node.counted_memory(), &self.options)?
+                crate::moving::memory_shortage(node.memory.counted_memory(), &self.options)?
             )
         })
     }
