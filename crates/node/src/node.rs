@@ -26,8 +26,8 @@ pub struct Node {
     /// The RDB and the AOF.
     pub storage: Arc<Storage>,
     pub(crate) key_counts: crate::command::status::LastSums,
-    pub(crate) access: Access,
-    pub(crate) group_settings: crate::command::group_settings::GroupSettings,
+    /// Users.
+    pub access: Arc<Access>,
     /// All connections.
     pub clients: Arc<Clients>,
     pub(crate) pubsub: PubSub,
@@ -70,10 +70,6 @@ macro_rules! parts {
 }
 
 parts! {
-    /// Users.
-    access: Access,
-    /// The users and directives that belong to the group.
-    group_settings: crate::command::group_settings::GroupSettings,
 
     /// All subscriptions.
     pubsub: PubSub,
@@ -99,14 +95,14 @@ impl Node {
         let storage = Storage::new(&base, data_host.clone().map(|host| host as _));
         let clients = Clients::new(&base);
         let memory = Memory::new(&base, &storage, &clients);
+        let access = Access::new(&base, &clients, data_host.is_some());
         Node {
             keyspace: Arc::clone(&base.keyspace),
             log: Arc::clone(&base.log),
             ha: Arc::clone(&base.ha),
             key_counts: Default::default(),
             storage,
-            access: Access::new(&base),
-            group_settings: crate::group_settings::GroupSettings::new(config, data_host.is_some()),
+            access,
             clients,
             pubsub: PubSub::default(),
             router_events: PubSub::default(),

@@ -1,6 +1,7 @@
 //! Tests of the node's own commands, on a whole node. Expected replies were read off a redis-server
 //! 7.0.15, but where newer versions differ.
 
+mod access;
 mod acl;
 mod aof;
 mod client;

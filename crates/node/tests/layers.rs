@@ -12,12 +12,6 @@ const TYPES_OF_FLOWS: [&str; 4] = ["Node", "NodeCtx", "Session", "Worker"];
 
 /// Files of parts that still break the rules. This list may only shrink.
 const EXCEPTIONS: &[&str] = &[
-    "access/announced.rs",
-    "access/members.rs",
-    "access/mod.rs",
-    "access/proofs.rs",
-    "access/routers.rs",
-    "access/sentinels.rs",
     "messages/pubsub.rs",
     "messages/tracking.rs",
     "slots/cluster.rs",

@@ -210,7 +210,7 @@ impl Driver {
         self.moving.follower.iter().for_each(|it| it.describe(&mut health));
         let own = group::wire::login_name(self.saved().id);
         let refused_at =
-            roles.sentinel().and_then(|it| it.node().access().member_refused_at(own.as_bytes()));
+            roles.sentinel().and_then(|it| it.node().access.member_refused_at(own.as_bytes()));
         if std::mem::replace(&mut self.member_refused_at, refused_at) != refused_at {
             self.controller.handle_input(local.now, Input::MemberRefused);
         }
@@ -372,17 +372,19 @@ impl Driver {
         let data = roles::start_data(&self.options, saved, master, configure, hooks)?;
         let (node, roster, events) =
             (data.role().node(), saved.roster.as_ref(), self.events.clone());
-        node.group_settings().set_moving_in(roster.is_some_and(|it| it.has_guests));
-        node.access().become_machine();
+        node.access.group_settings.set_moving_in(roster.is_some_and(|it| it.has_guests));
+        node.access.become_machine();
         // A backup follower may ask before the first verdict.
         node.shard_group().show(Vec::from_iter(self.founder_field()));
         data.role().guard_history(self.moving.guards_history(saved));
         if roster.is_some_and(Roster::awaits_origin) {
             node.ha().set_mandate(membership::Mandate::Withheld);
         }
-        node.set_member_logins(&logins::of_members(roster));
+        node.access.set_member_logins(&logins::of_members(roster));
         node.ha().set_voters(true, 0);
-        node.group_settings().on_change(Box::new(move |_| _ = events.send(Event::UsersChanged)));
+        node.access
+            .group_settings
+            .on_change(Box::new(move |_| _ = events.send(Event::UsersChanged)));
         self.guard_clock(data.role());
         self.has_new_users = true;
         lock(&self.roles).data = Some(self.supervise(data.clone()));

@@ -24,7 +24,7 @@ const VOTES: &str = "+publish +sentinel|is-master-down-by-addr +sentinel|is-prim
 
 /// The users of a data node that can log in.
 pub fn of_node(node: &node::Node) -> Vec<User> {
-    let access = node.access();
+    let access = &node.access;
     let user = |name: Vec<u8>| {
         let cell = access.find(&name)?;
         let rules = Some(cell.rules()).filter(|rules| rules.is_enabled())?;
@@ -114,7 +114,7 @@ pub fn lines(
 
 /// Orders the copies of the group's users. Empty until they are stored.
 pub fn users_stamp(node: &node::Node) -> Vec<u64> {
-    let stamp = node.group_settings().stamp();
+    let stamp = node.access.group_settings.stamp();
     if stamp == [0; 3] { Vec::new() } else { stamp.into() }
 }
 
@@ -131,7 +131,7 @@ pub struct Installed {
 fn end_logins(roles: &Roles, rotation: &Rotation) {
     let alias = (rotation.user == "default").then_some(PASSWORD_USER);
     for name in [rotation.user.as_str()].into_iter().chain(alias) {
-        nodes(roles).for_each(|node| node.end_logins(name.as_bytes(), &rotation.old));
+        nodes(roles).for_each(|node| node.access.end_logins(name.as_bytes(), &rotation.old));
     }
 }
 
@@ -157,9 +157,9 @@ fn install_proofs(options: &Options, roles: &Roles, saved: &Saved) {
         lookup_hash: options.sentinel_password.as_ref().map(|it| hash(it.as_bytes())),
         foreign: machines().flat_map(addresses).filter(|at| !own.contains(at)).collect(),
     };
-    nodes(roles).for_each(|node| node.access().set_proof_scope(scope.clone()));
+    nodes(roles).for_each(|node| node.access.set_proof_scope(scope.clone()));
     if saved.needs_proofs() {
-        roles.node().iter().for_each(|node| node.access().require_proofs());
+        roles.node().iter().for_each(|node| node.access.require_proofs());
         roles.sentinel().iter().for_each(|it| it.require_proofs(&login_name(saved.id)));
         roles.router.iter().for_each(|it| it.role().proofs().require());
     }
@@ -186,11 +186,11 @@ impl Installed {
         let has_guests = roster.is_some_and(|roster| roster.has_guests);
         let members = of_members(roster);
         if let Some(data) = roles.data.as_ref().filter(|_| members != self.members) {
-            data.role().node().set_member_logins(&members);
+            data.role().node().access.set_member_logins(&members);
             self.members.clone_from(&members);
         }
         if let Some(node) = roles.data.as_ref().map(|data| data.role().node()) {
-            node.group_settings().set_moving_in(has_guests);
+            node.access.group_settings.set_moving_in(has_guests);
             if !has_guests && !roster.is_some_and(Roster::follows_source) {
                 node.set_own_login(login_name(saved.id).as_bytes(), saved.secret.as_bytes());
             }
@@ -206,8 +206,8 @@ impl Installed {
         if let Some(sentinel) = roles.sentinel.as_ref().filter(|_| is_new) {
             let text = lines(options, &sources.0, roster, is_doubted);
             let node = sentinel.role().machine().node();
-            node.set_member_logins(&sources.1[0]);
-            if let Err(why) = node.load_users(text.as_bytes()) {
+            node.access.set_member_logins(&sources.1[0]);
+            if let Err(why) = node.access.load_users(text.as_bytes()) {
                 log::warning(&format!("Cannot update the users of the Sentinel port: {why}"));
             }
             self.sentinel_users = Some(sources);

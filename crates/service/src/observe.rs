@@ -163,7 +163,7 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
             stamp: [it.ballot.generation, it.ballot.epoch, it.version],
             incarnations: it.members.iter().map(|member| member.incarnation).collect(),
         }),
-        outsiders: (node.outside_replicas().into_iter())
+        outsiders: (node.access.outside_replicas().into_iter())
             .map(|(at, id)| (at, record.zip(id).is_some_and(|(it, id)| it.has_incarnation(id))))
             .collect(),
         voters: record.map_or(0, |it| it.voters.len().max(it.next_voters.len())),

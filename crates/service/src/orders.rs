@@ -29,7 +29,7 @@ fn words(command: &Command, node: &Node) -> Option<Vec<String>> {
         }
         Command::Set(name, value) => words(&["config", "set", name, value]),
         Command::Retire(rotation) => {
-            let user = node.access().find(rotation.user.as_bytes())?.rules();
+            let user = node.access.find(rotation.user.as_bytes())?.rules();
             let rules = rotation.expired(user.passwords()).map(|hash| format!("!{hash}"));
             words(&["acl", "setuser", &rotation.user]).into_iter().chain(rules).collect()
         }

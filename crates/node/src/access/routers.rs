@@ -2,22 +2,22 @@
 //!
 //! Invariant: such an address is only shown and matched. Rights depend on [`ClientInfo::peer`], and no channel has its trunk's login.
 
-use crate::Node;
+use crate::access::Access;
 use crate::base::lock;
 use crate::clients::info::ClientInfo;
 use crate::clients::user::UserCell;
 use acl::{Context, Reason};
 use std::sync::Arc;
 
-impl Node {
+impl Access {
     fn router_user(
         &self,
         router: &ClientInfo,
         user: &[u8],
         password: &[u8],
     ) -> Option<Arc<UserCell>> {
-        let members = lock(&self.access.members).get(user).cloned();
-        let cells = members.unwrap_or_else(|| self.access.find(user).into_iter().collect());
+        let members = lock(&self.members).get(user).cloned();
+        let cells = members.unwrap_or_else(|| self.find(user).into_iter().collect());
         let cell = cells.into_iter().find(|cell| cell.rules().admits(password))?;
         (!(cell.rules().needs_no_password() && self.is_guarded(router))).then_some(cell)
     }

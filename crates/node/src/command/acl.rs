@@ -57,7 +57,7 @@ fn setuser(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if acl::has_spaces(name) {
         return Err(CommandError::new("ERR Usernames can't contain spaces or null characters"));
     }
-    cx.node.check_user_change(name)?;
+    cx.node.access.check_user_change(name)?;
     let words = args.tail(3);
     let rules = merge_selectors(words.iter()).map_err(|at| {
         CommandError::quoting(&[
@@ -67,7 +67,7 @@ fn setuser(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         ])
     })?;
     let edit = |node: &Node| {
-        node.edited_user(name, &rules).map_err(|(rule, error)| {
+        node.access.edited_user(name, &rules).map_err(|(rule, error)| {
             CommandError::quoting(&[
                 b"ERR Error in ACL SETUSER modifier '",
                 &rule,
@@ -76,12 +76,12 @@ fn setuser(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             ])
         })
     };
-    if cx.node.group_settings.is_on() {
+    if cx.node.access.group_settings.is_on() {
         return group_settings::change_users(cx, args, edit);
     }
     // CONFIG SET of `requirepass` edits a user too.
     let _one_at_a_time = lock(&cx.node.base.config_lock);
-    cx.node.put_users([(name.to_vec(), edit(cx.node)?)].into(), |_| true, 0);
+    cx.node.access.put_users([(name.to_vec(), edit(cx.node)?)].into(), |_| true, 0);
     cx.reply.ok();
     Ok(After::Done)
 }
@@ -95,11 +95,11 @@ const DELUSER: Command<NodeFn> = Command::new(
         if names.contains(&b"default".as_slice()) {
             return Err(CommandError::new("ERR The 'default' user cannot be removed"));
         }
-        names.iter().try_for_each(|name| cx.node.check_user_change(name))?;
-        if cx.node.group_settings.is_on() {
+        names.iter().try_for_each(|name| cx.node.access.check_user_change(name))?;
+        if cx.node.access.group_settings.is_on() {
             return group_settings::delete_users(cx, args);
         }
-        let (deleted, ends_own) = cx.node.delete_users(&names, cx.session.id());
+        let (deleted, ends_own) = cx.node.access.delete_users(&names, cx.session.id());
         cx.reply.count(deleted);
         Ok(if ends_own { After::Close } else { After::Done })
     },
@@ -195,6 +195,7 @@ fn cat(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             })?;
             let listed: Vec<&str> = cx
                 .node
+                .access
                 .catalog()
                 .entries()
                 .iter()
@@ -239,7 +240,7 @@ fn dryrun(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if !command.spec.arity_fits(request.len()) {
         return Err(CommandError::arity(command.spec.name));
     }
-    match cx.node.check_user(&cell, cx.session.db, command, &request) {
+    match cx.node.access.check_user(&cell, cx.session.db, command, &request) {
         Ok(()) => cx.reply.ok(),
         Err(denied) => {
             cx.reply.bulk(&denied_text(denied, cell.name(), command, &request, true));
@@ -346,16 +347,16 @@ const LOAD: Command<NodeFn> = Command::new(
     |cx, args| {
         needs_file(cx)?;
         let one_at_a_time = lock(&cx.node.base.config_lock);
-        let users = cx.node.read_acl_file().map_err(|why| {
+        let users = cx.node.access.read_acl_file().map_err(|why| {
             cx.node.base.host.log(3, &why);
             CommandError::owned(format!("ERR {why}"))
         })?;
-        if cx.node.group_settings.is_on() {
+        if cx.node.access.group_settings.is_on() {
             drop(one_at_a_time);
             return group_settings::load_users(cx, args, &users);
         }
-        let ends_own = cx.node.put_users(users, |_| false, cx.session.id());
-        cx.node.group_settings.drift().note_saved_users(cx.node.access.lines());
+        let ends_own = cx.node.access.put_users(users, |_| false, cx.session.id());
+        cx.node.access.group_settings.drift().note_saved_users(cx.node.access.lines());
         cx.reply.ok();
         Ok(if ends_own { After::Close } else { After::Done })
     },
@@ -368,7 +369,7 @@ const SAVE: Command<NodeFn> = Command::new(
     |cx, _| {
         needs_file(cx)?;
         let _one_at_a_time = lock(&cx.node.base.config_lock);
-        cx.node.save_acl_file().map_err(|why| {
+        cx.node.access.save_acl_file().map_err(|why| {
             cx.node.base.host.log(3, &format!("Saving the ACL file failed: {why}"));
             CommandError::new(
                 "ERR There was an error trying to save the ACLs. Please check the server logs for more information",

@@ -134,7 +134,7 @@ fn reset(cx: &mut NodeCtx<'_, '_>, _args: &Args<'_>) -> Result {
     cx.session.info.no_touch.store(false, Relaxed);
     cx.session.info.readonly.store(false, Relaxed);
     cx.session.asking = false;
-    cx.node.set_default_user(cx.session);
+    cx.session.set_default_user(&cx.node.access);
     crate::lock(&cx.session.info.names).name.clear();
     cx.session.publish_state();
     cx.reply.simple("RESET");
@@ -179,7 +179,7 @@ fn login(
     let context = if cx.in_exec { acl::Context::Multi } else { acl::Context::Toplevel };
     let (node, now) = (cx.node, cx.worker.now);
     node.log_in(cx.session, (user, password), |session| {
-        node.authenticate(now, session, user, password, command, context)
+        session.authenticate(now, &node.access, user, password, command, context)
     })?;
     crate::exec::replay::counts::note_arrival(node, cx.session);
     Ok(())
@@ -222,7 +222,7 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             at += 1 + usize::from(more >= 1 && args.is(at + 1, "router"));
         } else if args.is(at, "prove") && more == 3 {
             let challenge = [1, 2, 3].map(|word| args.at(at + word));
-            let proof = cx.node.prove(challenge, cx.session.info.laddr.parse().ok())?;
+            let proof = cx.node.access.prove(challenge, cx.session.info.laddr.parse().ok())?;
             cx.session.proof_bytes = (proof.len() + "+\r\n".len()) as u64;
             cx.reply.simple(&proof);
             return Ok(After::Done);
@@ -241,7 +241,7 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if let Some((user, password)) = credentials {
         login(cx, user, password, args.at(0))?;
     }
-    if cx.node.must_authenticate(cx.session) {
+    if cx.session.must_authenticate(&cx.node.access) {
         return Err(CommandError::new(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
              <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",

@@ -29,7 +29,7 @@ impl Host for Node {
     }
 
     fn catalog(&self) -> &Catalog {
-        Node::catalog(self)
+        self.access.catalog()
     }
 
     fn save(&self, text: &[u8]) -> Result<(), String> {
@@ -44,7 +44,7 @@ impl Host for Node {
     }
 
     fn set_users(&self, changed: BTreeMap<Vec<u8>, User>, image: &Image, own: u64) -> bool {
-        self.put_users(changed, |name| image.users.contains_key(name), own)
+        self.access.put_users(changed, |name| image.users.contains_key(name), own)
     }
 }
 
@@ -52,7 +52,7 @@ impl Node {
     /// See [`GroupSettings::start`].
     pub fn start_group_settings(&self, saved: Option<Image>) {
         let users = self.access.all().into_iter().map(|(name, user)| (name, user.show()));
-        self.group_settings.start(
+        self.access.group_settings.start(
             self,
             &self.base.shared_settings().config,
             users.collect(),
@@ -69,7 +69,7 @@ impl Node {
 
     /// Takes the users and settings of a server that the group moves in from, unless a user would end up disabled.
     pub fn import_group_settings(&self, image: Image) -> Result<(), String> {
-        if self.group_settings.image().is_some_and(|own| *own == image) {
+        if self.access.group_settings.image().is_some_and(|own| *own == image) {
             return Ok(());
         }
         for (name, rules) in image.users.iter().filter(|(_, rules)| rules.starts_with(b"on ")) {
@@ -78,36 +78,19 @@ impl Node {
             }
         }
         let _all = self.base.all_keys();
-        self.group_settings.install(self, image, 0).map(drop)
-    }
-
-    /// The users and directives in force are those of this node's files and arguments.
-    pub fn note_configured(&self) {
-        self.group_settings.drift().note_saved_users(self.access.lines());
-        self.group_settings.drift().note_saved_config(&self.base.settings().config);
-    }
-
-    /// Adds the fields of INFO server.
-    pub(crate) fn drift_info(&self, out: &mut Fields) {
-        let config = (self.base.settings_version(), &self.base.shared_settings().config);
-        self.group_settings.drift_info(
-            config,
-            || self.access.lines(),
-            self.access.is_machine(),
-            out,
-        );
+        self.access.group_settings.install(self, image, 0).map(drop)
     }
 
     /// Adds the fields of INFO replication.
     pub(crate) fn group_settings_info(&self, out: &mut Fields) {
-        if self.group_settings.is_on() {
+        if self.access.group_settings.is_on() {
             let state = match self.has_group_settings() {
                 false => "waiting",
-                true if self.group_settings.has_forced_users() => "unsaved",
+                true if self.access.group_settings.has_forced_users() => "unsaved",
                 true => "current",
             };
             out.add("group_settings", state);
-            out.add("group_settings_version", self.group_settings.stamp()[2]);
+            out.add("group_settings_version", self.access.group_settings.stamp()[2]);
             if self.cluster.is_on() {
                 out.add("group_settings_root", shards::is_root(self));
             }

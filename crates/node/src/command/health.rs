@@ -1,45 +1,10 @@
 //! What the HTTP endpoint needs beyond the status snapshot. Nothing here takes a stripe.
 
-use crate::{ClientInfo, Node};
-use acl::{Context, Reason};
+use crate::Node;
 use role::{Hold, Refusal, Writes};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The result of a login without a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InfoAccess {
-    /// The user may run INFO.
-    Granted,
-    /// The login is missing or wrong.
-    NeedsLogin,
-    /// The user may not run INFO.
-    Forbidden,
-}
-
 impl Node {
-    /// Checks a user and password from `addr`. A refusal goes to ACL LOG.
-    pub fn info_access(&self, addr: &str, login: Option<(&[u8], &[u8])>) -> InfoAccess {
-        let may_run = |user: &crate::UserCell| {
-            let args = resp::OwnedArgs::from_parts(&["info"]);
-            let info = self.find_full(b"info");
-            info.is_some_and(|info| self.check_user(user, 0, info, &args.as_args()).is_ok())
-        };
-        let Some((name, password)) = login else {
-            let is_open = self.access.is_open() && may_run(&self.access.default_user());
-            return if is_open { InfoAccess::Granted } else { InfoAccess::NeedsLogin };
-        };
-        let user = self.access.find(name).filter(|user| user.rules().admits(password));
-        let (access, reason, object) = match user {
-            Some(user) if may_run(&user) => return InfoAccess::Granted,
-            Some(_) => (InfoAccess::Forbidden, Reason::Command, b"info"),
-            None => (InfoAccess::NeedsLogin, Reason::Auth, b"AUTH"),
-        };
-        let now = self.base.now();
-        let client = ClientInfo::new(0, 0, addr.into(), "http".into(), -1, false, now.mono().0);
-        self.note_incident(now, &client, name, Context::Toplevel, reason, object);
-        access
-    }
-
     /// Why clients should not be sent here, whatever the role.
     pub fn why_unavailable(&self) -> Option<&'static str> {
         Some(match self.ha.role().writes() {

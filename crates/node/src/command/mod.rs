@@ -25,6 +25,7 @@ pub mod server;
 pub mod slowlog;
 pub(crate) mod status;
 pub mod transactions;
+pub(crate) mod user_lines;
 
 use crate::NodeFn;
 use commands::Command;

@@ -1,5 +1,6 @@
 //! SUBSCRIBE and its kin, PUBLISH and SPUBLISH, PUBSUB.
 
+use crate::access::sentinels::HELLO_CHANNEL;
 use crate::exec::replay;
 use crate::messages::pubsub::{Audience, Event, Topic, WORDS};
 use crate::{After, Node, NodeCtx, NodeFn, ReplyMode, Session};
@@ -246,9 +247,6 @@ fn publish(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     send(cx, args, false)
 }
-
-/// Where Sentinels speak: a node on which one does is watched.
-pub(crate) const HELLO_CHANNEL: &[u8] = ::replay::HELLO_CHANNEL;
 
 /// SPUBLISH shardchannel message
 pub const SPUBLISH: Command<NodeFn> = Command::new(

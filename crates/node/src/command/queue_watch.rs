@@ -131,7 +131,7 @@ impl Node {
         let plain = Database::Spread.visible(queue.plain(&key));
         [&key.name[..]].into_iter().chain(plain).any(|key| {
             let args = resp::OwnedArgs::from_parts(&[name, key]);
-            self.check_user(&user, queue.db() as usize, command, &args.as_args()).is_ok()
+            self.access.check_user(&user, queue.db() as usize, command, &args.as_args()).is_ok()
         })
     }
 }

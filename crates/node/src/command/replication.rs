@@ -73,7 +73,7 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if cx.session.info.replica.load(Ordering::Relaxed) {
         return Err(CommandError::new("ERR Command is not valid when client is a replica."));
     }
-    if !cx.node.may_name_servers(&cx.session.user) {
+    if !cx.node.access.may_name_servers(&cx.session.user) {
         return Err(NAMES_A_SERVER);
     }
     let port = stdx::parse_i64(args.at(2)).and_then(|port| u16::try_from(port).ok());
@@ -107,7 +107,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
     |cx, args| {
         let has = |option| (1..args.len()).step_by(2).any(|at| args.is(at, option));
         if ["listening-port", "calling", "moved"].into_iter().any(has)
-            && !cx.node.may_name_servers(&cx.session.user)
+            && !cx.node.access.may_name_servers(&cx.session.user)
         {
             // Such a replica is served, but no sentinel learns its port.
             if args.len() == 3 && args.is(1, "listening-port") {
@@ -141,13 +141,13 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         if args.len() == 6
             && args.is(1, "cluster-settings")
             && cx.node.cluster.is_on()
-            && cx.node.group_settings.is_on()
+            && cx.node.access.group_settings.is_on()
         {
             return crate::command::group_settings::shards::answer(cx, args);
         }
         if args.len() == 3
             && args.is(1, "group-settings")
-            && let Some(image) = cx.node.group_settings.image()
+            && let Some(image) = cx.node.access.group_settings.image()
         {
             return crate::command::group_settings::greet(cx, &image);
         }
@@ -220,7 +220,7 @@ fn ahead(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let words = Vec::from_iter(args.iter().skip(2).flat_map(str::from_utf8));
     let sender = peer_ip(cx.session.info.peer(), cx.session.info.unix);
     let claim = role::Claim::parse(&words, sender).ok_or(CommandError::SYNTAX)?;
-    if !cx.node.may_name_servers(&cx.session.user) {
+    if !cx.node.access.may_name_servers(&cx.session.user) {
         return Err(NAMES_A_SERVER);
     }
     cx.node.ha().take_claim(claim, cx.node.storage.has_written()).map_err(CommandError::new)?;
@@ -353,7 +353,7 @@ pub const ROLE: Command<NodeFn> = Command::new(
         if cx.node.sentinel().is_some() {
             return super::sentinel::run(cx, args);
         }
-        let view = cx.node.view_of(&cx.session.info);
+        let view = cx.node.access.view_of(&cx.session.info);
         cx.node.ha().role_reply(cx.worker.now.mono(), view.as_deref(), cx.reply);
         Ok(After::Done)
     },

@@ -97,7 +97,7 @@ impl<'a> Call<'a> {
             {
                 Ok(self.mark(&args.tail(2)))
             }
-            _ if self.node.must_authenticate(self.session) => {
+            _ if self.session.must_authenticate(&self.node.access) => {
                 self.session.routed.is_plain |= args.is(1, "plain");
                 Err(CommandError::new("NOAUTH Authentication required."))
             }

@@ -300,7 +300,7 @@ impl Node {
         let names: Vec<&str> =
             prepared.changes.iter().map(|change| change.directive.name).collect();
         // The group's users change only with its image.
-        if names.contains(&"requirepass") && !self.group_settings.is_on() {
+        if names.contains(&"requirepass") && !self.access.group_settings.is_on() {
             self.access.set_default_password(prepared.config.requirepass.as_bytes());
         }
         self.put_config(prepared.config, &names);
@@ -418,9 +418,9 @@ impl Node {
         let text = config.rewritten(&old, &users);
         match self.data_host().write_config_file(&text) {
             Ok(()) => {
-                self.group_settings.drift().note_saved_config(config);
+                self.access.group_settings.drift().note_saved_config(config);
                 if config.aclfile.non_empty().is_none() {
-                    self.group_settings.drift().note_saved_users(users);
+                    self.access.group_settings.drift().note_saved_users(users);
                 }
                 self.base.host.log(2, "CONFIG REWRITE executed with success.");
                 Ok(())
@@ -464,6 +464,18 @@ impl Node {
         self.clients.remove(session.id());
         self.memory.count_client(&session.info, 0);
         self.note_link_lost(&session.info);
+    }
+
+    /// Makes this the login of replication, unless it is already.
+    pub fn set_own_login(&self, user: &[u8], secret: &[u8]) {
+        let has_it =
+            |it: &Config| it.masteruser.as_bytes() == user && it.masterauth.as_bytes() == secret;
+        if !has_it(&self.base.settings().config) {
+            let _one_at_a_time = lock(&self.base.config_lock);
+            let mut config = self.base.settings().config.clone();
+            (config.masteruser, config.masterauth) = (user.to_vec().into(), secret.to_vec().into());
+            self.put_config(config, &["masteruser", "masterauth"]);
+        }
     }
 }
 

@@ -153,7 +153,7 @@ fn server(src: &Source<'_>, out: &mut Fields) {
     out.add("io_threads_active", src.node.base.mailboxes.len() > 1);
     out.add("availability_zone", config.availability_zone.to_str().replace(char::is_control, " "));
     listeners(out, config);
-    src.node.drift_info(out);
+    src.node.access.drift_info(out);
     src.node.shard_group.info(out);
     if let Some(ms) = src.node.base.shutdown.ms_left(src.now.mono()) {
         out.add("shutdown_in_milliseconds", ms);
@@ -313,7 +313,7 @@ fn replication(src: &Source<'_>, out: &mut Fields) {
     let node = src.node;
     let config = src.config;
 
-    let view = src.client.and_then(|client| node.view_of(client));
+    let view = src.client.and_then(|client| node.access.view_of(client));
     let own = config.announce_view.addresses();
     *out = node.ha().info(src.now.mono(), view.as_deref());
     node.group_settings_info(out);

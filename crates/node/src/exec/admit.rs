@@ -34,7 +34,7 @@ impl Node {
         }
         if !session.authenticated
             && !flags.contains(Flags::NO_AUTH)
-            && self.must_authenticate(session)
+            && session.must_authenticate(&self.access)
         {
             return Admission::refuse("NOAUTH Authentication required.");
         }
@@ -229,7 +229,7 @@ impl Node {
                 return admission;
             }
         }
-        if self.group_settings.is_on()
+        if self.access.group_settings.is_on()
             && let Some(admission) = self.admit_with_group_settings(worker, session, command, args)
         {
             return admission;
@@ -238,7 +238,7 @@ impl Node {
         if !is_replica && self.ha.paused(now, true) {
             // A sentinel's orders come after its hello on the same connection.
             let is_hello =
-                spec.name == "publish" && args.at(1) == crate::command::pubsub::HELLO_CHANNEL;
+                spec.name == "publish" && args.at(1) == crate::access::sentinels::HELLO_CHANNEL;
             let is_held_write =
                 (may_replicate && !is_hello) || self.read_must_wait(session, command, args);
             // Not even CLIENT PAUSE ALL keeps a replaced master from being demoted.
@@ -394,7 +394,7 @@ impl Node {
             }
         }
         let context = if session.multi.is_some() { Context::Multi } else { Context::Toplevel };
-        let text = self.note_denied(
+        let text = self.access.note_denied(
             worker.now,
             &session.info,
             &session.user,
@@ -417,7 +417,7 @@ impl Node {
     ) -> Option<CommandError> {
         let denied = self.check_session(session, command, args).err()?;
         let (info, user) = (&session.info, &session.user);
-        self.note_denied(worker.now, info, user, Context::Multi, denied, command, args);
+        self.access.note_denied(worker.now, info, user, Context::Multi, denied, command, args);
         let reason = denied.reason();
         Some(CommandError::owned(format!(
             "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. \

@@ -82,7 +82,7 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) -> Result<(), Denied> {
-        let check = |db| self.check_user(user, db, command, args);
+        let check = |db| self.access.check_user(user, db, command, args);
         if !self.has_pinned_for(client) {
             return check(db);
         }
@@ -131,9 +131,9 @@ impl Node {
         let (db, plain) = (database.number().into(), plain.as_args());
         // A pattern that was written for another database's stored names gives nothing here.
         let is_plain = |&(at, _): &(usize, _)| Database::Spread.visible(plain.at(at)).is_some();
-        match self.check_user(user, db, command, args) {
+        match self.access.check_user(user, db, command, args) {
             Err(Denied::Key(_)) if keys_of(command.spec, &plain).iter().flatten().all(is_plain) => {
-                self.check_user(user, db, command, &plain)
+                self.access.check_user(user, db, command, &plain)
             }
             verdict => verdict,
         }

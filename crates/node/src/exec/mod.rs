@@ -10,6 +10,7 @@ mod effects;
 pub(crate) mod gate;
 pub(crate) mod key_migration;
 mod locks;
+mod login;
 mod long_sort;
 pub(crate) mod notify;
 pub(crate) mod open_sentinel;
@@ -566,7 +567,7 @@ impl Node {
                 env.reads_every_key = caller.is_replay()
                     || session.user.is_free()
                     || !matches!(command.spec.name, "sort" | "sort_ro")
-                    || self.may_read_every_key(session, command, args);
+                    || session.may_read_every_key(command, args);
                 // Nobody reads this reply, so a pop must not need memory for it.
                 let omits_strings = is_container && !caller.is_client() && !env.in_script;
                 if omits_strings {

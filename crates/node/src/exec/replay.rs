@@ -16,7 +16,7 @@ pub(crate) use ::replay::{
 pub(crate) use feed::{check_permission as check_subscription, forget as forget_feed};
 pub(crate) use watch::mark as mark_watched;
 
-use crate::command::pubsub::HELLO_CHANNEL;
+use crate::access::sentinels::HELLO_CHANNEL;
 use crate::{CommandEntry, Next, Node, Session, Worker};
 use ::replay::{Ending, is_refusal};
 use commands::Flags;

@@ -38,7 +38,7 @@ impl Node {
         let (info, user) = (&session.info, &session.user);
         match () {
             _ if info.is_router.load(Relaxed) => Login::Client,
-            _ if self.must_authenticate(session) => Login::Nobody,
+            _ if session.must_authenticate(&self.access) => Login::Nobody,
             _ if user.name().starts_with(PREFIX) => Login::Peer,
             // The servers of a group that is moving in have ordinary logins.
             _ if info.is_sentinel() || info.replica.load(Relaxed) => Login::Peer,

@@ -243,7 +243,7 @@ impl Node {
         client: &ClientInfo,
         redirect: Redirect,
     ) -> CommandError {
-        let redirect = match self.view_of(client) {
+        let redirect = match self.access.view_of(client) {
             Some(view) => routes.seen_from(&view, redirect),
             None => redirect,
         };

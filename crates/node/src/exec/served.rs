@@ -91,7 +91,7 @@ impl Node {
         let denied = self.check_client(&client, user, blocked.db, command, args).err()?;
         let now = worker.now;
         let context = Context::Toplevel;
-        let text = self.note_denied(now, &client, user, context, denied, command, args);
+        let text = self.access.note_denied(now, &client, user, context, denied, command, args);
         Some(CommandError::quoting(&[b"NOPERM ", &text]))
     }
 }

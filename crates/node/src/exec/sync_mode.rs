@@ -1,6 +1,6 @@
 //! Which commands a master in sync mode runs, and what their replies wait for.
 
-use crate::command::pubsub::HELLO_CHANNEL;
+use crate::access::sentinels::HELLO_CHANNEL;
 use crate::exec::Admission;
 use crate::exec::connection::HoldReason;
 use crate::exec::propagate::names_its_keys;

@@ -1,6 +1,6 @@
 //! The node as the data plane of [`ha`].
 
-use crate::command::pubsub::HELLO_CHANNEL;
+use crate::access::sentinels::HELLO_CHANNEL;
 use crate::storage::disk_errors::Writer;
 use crate::{AofState, Message, Node, Settings, lock};
 use config::Config;
@@ -85,7 +85,7 @@ impl DataPlane for Node {
         Storage {
             is_loading: self.storage.persistence.is_loading(),
             has_aof: self.storage.aof.state() == AofState::On,
-            settings: self.group_settings.image().map(|image| image.stamp),
+            settings: self.access.group_settings.image().map(|image| image.stamp),
         }
     }
 
@@ -116,7 +116,7 @@ impl DataPlane for Node {
             Change::BacklogNeeded => drop(self.base.keep_log()),
             // A request without a record here may have run in the history that was lost.
             Change::HistoryLost => self.replay.forget(self),
-            Change::Stalled(until) => self.group_settings.note_stall(until),
+            Change::Stalled(until) => self.access.group_settings.note_stall(until),
         }
     }
 

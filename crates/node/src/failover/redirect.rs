@@ -77,7 +77,7 @@ impl Node {
     /// brackets: clients look for the last colon.
     #[cold]
     pub(crate) fn master_address(&self, client: &ClientInfo) -> Option<String> {
-        let view = self.view_of(client);
+        let view = self.access.view_of(client);
         let (host, port) = self.ha.repl().link().master_in_view(view.as_deref())?;
         Some(format!("{host}:{port}"))
     }

@@ -11,7 +11,7 @@ impl Node {
     /// could also have demoted it. Returns the reply, unless that is the echo.
     pub(crate) fn take_message(&self, session: &Session, text: &[u8]) -> Option<String> {
         let message = Message::parse(text).filter(|_| self.sentinel().is_none())?;
-        let may_demote = session.info.is_sentinel() && self.may_name_servers(&session.user);
+        let may_demote = session.info.is_sentinel() && self.access.may_name_servers(&session.user);
         if may_demote {
             self.ha().note_own_sentinel(session.id());
         }

@@ -153,7 +153,7 @@ fn changes_hold_at_once_and_the_deleted_are_closed() {
             .iter()
             .any(|m| matches!(m, Message::CheckChannels { client } if *client == id))
     );
-    assert!(!kit.node.may_listen_on(&ann));
+    assert!(!ann.may_listen_on());
     assert_eq!(kit.line("acl deluser ann"), ":1");
     assert!(
         kit.messages().iter().any(|m| matches!(m, Message::Close { client, .. } if *client == id))
@@ -255,12 +255,12 @@ fn lines_of_the_configuration() {
     let mut kit = Kit::default();
     let lines =
         [user_line(1, "user ann on >pw (+get ~a) +set"), user_line(2, "user default on >x +@all")];
-    kit.node.load_users_at_start(&lines).expect("good lines");
+    kit.node.access.load_users_at_start(&lines).expect("good lines");
     assert_eq!(kit.line("acl users"), "*2 $3 ann $7 default");
     kit.line("config rewrite");
     let text = crate::lock(&kit.notes).config_file.clone();
     assert!(text.contains("\nuser ann on sanitize-payload #") && !text.contains(">pw"), "{text}");
-    let error = kit.node.load_users_at_start(&[user_line(1, "user bob +foo")]).unwrap_err();
+    let error = kit.node.access.load_users_at_start(&[user_line(1, "user bob +foo")]).unwrap_err();
     assert_eq!(error, "Critical error while loading ACLs. Exiting.");
     assert!(kit.calls().contains(&"log 3 Error loading ACL rule '+foo' for the user named 'bob': Unknown command or category name in ACL".to_string()));
     let config = &kit.node.base.settings.load_full().config;

@@ -362,7 +362,7 @@ impl Driver {
                 node.pubsub().relay(node, sharded, is_logged, &channel, &message)
             }
             Output::Sync { from, bytes } => node.ha().take_sync_message(from.to_string(), bytes),
-            Output::SettingsNotice => node.group_settings().shards().wake(),
+            Output::SettingsNotice => node.access.group_settings.shards().wake(),
             Output::MoveDeclined { id, why } => {
                 let node = self.node();
                 node.moves().decline(&id, node.base.now().unix(), &why);

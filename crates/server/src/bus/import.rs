@@ -223,7 +223,7 @@ impl<'a> Link<'a> {
     fn ask_for_slots(&mut self, word: &str, particulars: &[String]) -> Result<Value, String> {
         let node = self.node();
         shards::check_import(node).map_err(|why| format!("TRYAGAIN {why}"))?;
-        if let Some(image) = node.group_settings().shards().committed()
+        if let Some(image) = node.access.group_settings.shards().committed()
             && let Some(source) = self.machine(|machine, _| machine.shard_of(&self.wanted.from))
         {
             self.connection

@@ -99,7 +99,8 @@ impl Logins {
     pub fn answer(&self, node: &node::Node, words: &[u8]) -> Option<Vec<u8>> {
         let words = Vec::from_iter(words.split(|byte| *byte == b' ')).try_into().ok()?;
         let request = proof::Request::parse(words)?;
-        let answer = node.answer_challenge(&request, &self.members.hashes(request.user), None);
+        let answer =
+            node.access.answer_challenge(&request, &self.members.hashes(request.user), None);
         Some(format!("{}\n", answer.ok()?).into())
     }
 

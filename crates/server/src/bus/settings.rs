@@ -36,7 +36,7 @@ struct Fetcher {
 
 /// Starts the thread under `group-settings yes`.
 pub fn spawn(shared: &Arc<Shared>) -> Result<(), String> {
-    let settings = shared.node.group_settings();
+    let settings = &shared.node.access.group_settings;
     if !settings.is_on() {
         return Ok(());
     }
@@ -64,16 +64,16 @@ pub fn spawn(shared: &Arc<Shared>) -> Result<(), String> {
 impl Fetcher {
     fn step(&mut self) {
         let node = &*Arc::clone(&self.shared.node);
-        let (state, layout) = (node.group_settings().shards(), shards::layout(node));
+        let (state, layout) = (node.access.group_settings.shards(), shards::layout(node));
         state.observe(&layout, node.base.now().mono());
         // The role is read first: a replica that was ready is not yet a master that serves.
         let is_master = !node.ha.is_replica();
-        let is_ready = !node.storage.persistence.is_loading() && node.has_shard_settings();
+        let is_ready = !node.storage.persistence.is_loading() && node.access.has_shard_settings();
         let own = if is_ready && is_master {
             self.commit(node, &layout)
         } else {
             state.set_committed(None);
-            node.group_settings().image().filter(|_| is_ready && !state.is_settled())
+            node.access.group_settings.image().filter(|_| is_ready && !state.is_settled())
         };
         let Some(own) = own else { return };
         let (now, is_behind) = (node.base.now().mono(), state.take_is_behind());
@@ -89,8 +89,8 @@ impl Fetcher {
 
     /// This master's image, once its shard has committed it.
     fn commit(&mut self, node: &Node, layout: &Layout) -> Option<Arc<Image>> {
-        let (state, gate) = (node.group_settings().shards(), node.ha.in_sync());
-        let version = node.group_settings().image()?.version();
+        let (state, gate) = (node.access.group_settings.shards(), node.ha.in_sync());
+        let version = node.access.group_settings.image()?.version();
         if state.committed().is_none_or(|image| image.version() != version) {
             let mut needs = Dependency::default();
             if gate.is_on() {
@@ -120,7 +120,7 @@ impl Fetcher {
         own: &Arc<Image>,
         is_behind: bool,
     ) -> Result<(), String> {
-        let (state, asked) = (node.group_settings().shards(), node.base.now().mono());
+        let (state, asked) = (node.access.group_settings.shards(), node.base.now().mono());
         let mut links = std::mem::take(&mut self.links);
         let round = layout.round(own, is_behind || !state.is_settled(), |master| {
             self.ask(links.remove(&master.address), master, own).unwrap_or_else(|why| {
@@ -134,7 +134,10 @@ impl Fetcher {
             self.links.retain(|_, _| !layout.has_slots());
             // Its master logs the image.
             let has = |newer: &Image| {
-                node.group_settings().image().is_some_and(|it| it.version().covers(newer.version()))
+                node.access
+                    .group_settings
+                    .image()
+                    .is_some_and(|it| it.version().covers(newer.version()))
             };
             if !wait(TICK, |_| has(round.newer.as_ref().unwrap_or(own))) {
                 return Ok(());
@@ -184,7 +187,7 @@ impl Fetcher {
 
 /// At the root: `reply` once every shard has this version, or an error that names the others. `None` if the change may be lost.
 pub fn await_shards(node: &Node, version: Version, reply: Vec<u8>) -> Option<Vec<u8>> {
-    let state = node.group_settings().shards();
+    let state = node.access.group_settings.shards();
     // The image of a later tenure need not include the change.
     let includes = |image: Arc<Image>| {
         image.version().covers(version) && image.stamp[..2] == version.stamp[..2]

@@ -22,7 +22,7 @@ const CHECK: Duration = Duration::from_millis(1);
 /// Reads the file, and returns its path. A damaged one stops the start, or revoked logins would work again.
 pub fn open(node: &Node, suffix: &str) -> Result<PathBuf, String> {
     let path = os::folder().join(format!("{NAME}{suffix}"));
-    if !node.group_settings().is_on() {
+    if !node.access.group_settings.is_on() {
         if os::fs::exists(&path).unwrap_or(false) {
             let text = format!(
                 "{} is ignored without `group-settings yes`: the configured users count.",
@@ -157,11 +157,11 @@ fn stamp_of(master: &mut Client) -> io::Result<Stamp> {
 
 fn catch_up(node: &Node, stamp: Stamp) -> bool {
     let begun = Instant::now();
-    while node.group_settings().stamp() < stamp
+    while node.access.group_settings.stamp() < stamp
         && begun.elapsed() < CATCH_UP
         && !runtime::has_ended()
     {
         os::thread::sleep(CHECK);
     }
-    node.group_settings().stamp() >= stamp
+    node.access.group_settings.stamp() >= stamp
 }

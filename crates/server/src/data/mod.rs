@@ -255,7 +255,7 @@ fn build(
     memory::read_limit(&node);
     node.ha().set_awaits_clock(tools.supervisor.is_some());
     if tools.supervisor.as_ref().is_some_and(|it| it.needs_proofs) {
-        node.access().require_proofs();
+        node.access.require_proofs();
     }
     let now = stdx::MonoMs(started.elapsed().as_millis() as u64);
     let master = MasterSide::new(
@@ -290,9 +290,9 @@ fn build(
     announce_mode(&config, if bus.is_some() { "cluster" } else { "standalone" });
     crate::log::routine(NOTICE, Routine::Always, "Server initialized");
 
-    node.load_users_at_start(&users)?;
-    node.settle_password(loaded.password_wins);
-    node.note_configured();
+    node.access.load_users_at_start(&users)?;
+    node.access.settle_password(loaded.password_wins);
+    node.access.note_configured();
     let _ =
         tools.settings_file.set(group_settings::open(&node, &file_suffix(&config, &tools.file))?);
     leftovers::remove(Path::new("."));

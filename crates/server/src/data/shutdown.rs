@@ -240,7 +240,7 @@ pub(super) fn saves_by_default(tools: &Tools) -> bool {
     let (node, supervisor) = (&tools.shared().node, tools.supervisor.as_ref());
     let config = &node.base.shared_settings().config;
     let is_declined =
-        || node.group_settings().image().is_some_and(|it| it.directives.contains_key("save"));
+        || node.access.group_settings.image().is_some_and(|it| it.directives.contains_key("save"));
     let stands_in = match config.appendonly {
         true => !has_whole_aof(node) && (node.ha.in_sync().is_on() || supervisor.is_some()),
         false => supervisor.is_some_and(|it| it.saves_at_shutdown) && !is_declined(),

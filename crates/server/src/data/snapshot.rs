@@ -495,7 +495,7 @@ fn write_rdb_from<W: Outlet>(
         (mark, sessions) = match for_replicas && slots.is_none() && !filter.exclude_data {
             true => {
                 group_settings =
-                    node.group_settings().for_snapshot().filter(|_| filter.with_settings);
+                    node.access.group_settings.for_snapshot().filter(|_| filter.with_settings);
                 let marked = match filter.exclude_replies {
                     true => (take_mark(), None),
                     false => node.replay().copy_at(take_mark),

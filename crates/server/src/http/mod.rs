@@ -64,14 +64,14 @@ impl Source for Process {
     fn authorize(&self, peer: web::Peer, login: Option<&Login>) -> Result<(), Denial> {
         let node = &self.shared.node;
         let config = &node.base.shared_settings().config;
-        let has_password = !node.access().default_user().rules().needs_no_password();
+        let has_password = !node.access.default_user().rules().needs_no_password();
         if config.protected_mode && !has_password && !peer.is_local() {
             let why =
                 "Protected mode admits only local clients. Set a password, or `protected-mode no`.";
             return Err(Denial::Forbidden(why.into()));
         }
         let certificate_is_login =
-            config.port == 0 && config.tls_port != 0 && node.access().is_open();
+            config.port == 0 && config.tls_port != 0 && node.access.is_open();
         if config.tls_auth_clients == TlsAuthClients::Yes
             && (config.http_tls || certificate_is_login)
             && !peer.has_certificate
@@ -79,7 +79,7 @@ impl Source for Process {
             return Err(Denial::no_certificate());
         }
         let login = login.map(|login| (login.user.as_slice(), login.password.as_slice()));
-        match node.info_access(&peer.addr.to_string(), login) {
+        match node.access.info_access(&peer.addr.to_string(), login) {
             InfoAccess::Granted => Ok(()),
             InfoAccess::NeedsLogin => Err(Denial::Login),
             InfoAccess::Forbidden => Err(Denial::no_info_permission()),

@@ -321,7 +321,7 @@ impl Conn {
     /// Source: redis 7.0 `networking.c:checkClientOutputBufferLimits`.
     pub fn over_limit(&mut self, node: &Node, config: &config::Config, now_ms: u64) -> bool {
         let waiting = self.pending_output() as u64;
-        if waiting > UNKNOWN_OUTPUT_MAX && node.must_authenticate(&self.session) {
+        if waiting > UNKNOWN_OUTPUT_MAX && self.session.must_authenticate(&node.access) {
             return true;
         }
         let Some(limit) = self.limit(config) else { return false };

@@ -12,7 +12,7 @@ fn objection(
     auth: &[impl AsRef<[u8]>],
 ) -> io::Result<Option<String>> {
     match auth {
-        [_, user, password] if node.access().needs_proof(user.as_ref()) => {
+        [_, user, password] if node.access.needs_proof(user.as_ref()) => {
             let verdict = client.challenge(user.as_ref(), password.as_ref())?;
             Ok((!verdict.is_proven()).then(|| verdict.to_string()))
         }

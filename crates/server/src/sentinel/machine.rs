@@ -103,16 +103,16 @@ impl SharedMachine {
 
     /// Makes this a machine's sentinel, and sets who answers SENTINEL GROUP.
     pub(super) fn answer_group_with(&self, handler: GroupHandler) {
-        self.node.access().become_machine();
+        self.node.access.become_machine();
         self.lock().machine.hide_password();
         let _ = self.group.set(handler);
     }
 
     /// See [`Sentinel::require_proofs`].
     pub fn require_proofs(&self, user: &str) {
-        if !self.node.access().needs_proof(user.as_bytes()) {
+        if !self.node.access.needs_proof(user.as_bytes()) {
             self.lock().machine.require_proofs(user, &crate::data::random_hex(64));
-            self.node.access().require_proofs();
+            self.node.access.require_proofs();
         }
     }
 
@@ -135,7 +135,7 @@ impl SharedMachine {
         // With an `aclfile` users have no place in the configuration file.
         let config = &self.node.base.settings().config;
         let has_file = config.aclfile.non_empty().is_some();
-        let users = if has_file { Vec::new() } else { self.node.access().lines() };
+        let users = if has_file { Vec::new() } else { self.node.access.lines() };
         Beside { users, log_level: config.loglevel, tls: certificates::lines(config) }
     }
 
@@ -258,7 +258,7 @@ impl SharedMachine {
                 names.named_view.clone()
             };
             let suffixed = named.is_some();
-            let seen = named.or_else(|| node.view_of(client));
+            let seen = named.or_else(|| node.access.view_of(client));
             let fits = |other: &&ViewPayload| {
                 other.suffixed == suffixed && seen.as_deref() == Some(other.view.as_str())
             };
@@ -351,7 +351,7 @@ impl SharedMachine {
         if is_vote || args.is(0, "publish") {
             client.sentinel.store(true, Relaxed);
         }
-        let view = self.node.view_of(client);
+        let view = self.node.access.view_of(client);
         let mut inner = self.lock();
         if let Some(named) = inner.machine.view_in_name(&argv) {
             let mut names = client.names.lock().unwrap_or_else(PoisonError::into_inner);
@@ -434,7 +434,7 @@ impl SentinelMode for Mode {
     }
 
     fn info(&self, client: &ClientInfo, names: &[&[u8]], sections: &[(&str, String)]) -> String {
-        let view = self.machine().node.view_of(client);
+        let view = self.machine().node.access.view_of(client);
         self.machine().lock().machine.info(view.as_deref(), names, sections)
     }
 }

@@ -162,8 +162,8 @@ fn build(
         is_protected,
     }));
     os::process::retain(machine.clone());
-    node.load_users_at_start(&loaded.users)?;
-    node.settle_password(loaded.password_wins);
+    node.access.load_users_at_start(&loaded.users)?;
+    node.access.settle_password(loaded.password_wins);
     machine.users_loaded();
     let endpoint = crate::http::start(&shared, Some(&machine))?;
     disk.spawn(secret::holds_secret, {

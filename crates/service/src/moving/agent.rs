@@ -108,7 +108,7 @@ impl Agent {
         let carried = read.map_err(|failure| self.connection.explain(&failure))??;
         let (node, mut users) = (self.data.role().node(), carried.users.clone());
         for name in self.options.users.iter().filter_map(|line| line.words.get(1)) {
-            if let Some(own) = node.access().find(name) {
+            if let Some(own) = node.access.find(name) {
                 users.entry(name.clone()).or_insert_with(|| own.rules().show());
             }
         }

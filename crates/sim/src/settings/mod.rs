@@ -123,8 +123,9 @@ impl Logins {
     }
 
     fn same_images(&self, world: &World) -> Result<(), String> {
-        let image =
-            |(host, _): &(HostId, u16)| world.node(*host, |node| node.group_settings().image());
+        let image = |(host, _): &(HostId, u16)| {
+            world.node(*host, |node| node.access.group_settings.image())
+        };
         let images: Vec<_> = self.entrances.nodes.iter().map(image).collect();
         let is_same = images.iter().all(|image| *image == images[0]);
         is_same.then_some(()).ok_or("the nodes have different users or settings".into())
@@ -137,7 +138,7 @@ impl Logins {
         for (host, _) in &self.entrances.nodes {
             let admits = |name: &String| {
                 world.node(*host, |node| {
-                    node.access()
+                    node.access
                         .find(name.as_bytes())
                         .is_some_and(|user| user.rules().admits(b"secret"))
                 })
@@ -179,7 +180,7 @@ impl Book {
         self.was_destroyed |= highest(self) < before;
         for (host, (_, stamp)) in self.disks.iter_mut().filter(|(host, _)| world.is_loaded(**host))
         {
-            *stamp = world.node(*host, |node| node.group_settings().stamp()).unwrap_or(*stamp);
+            *stamp = world.node(*host, |node| node.access.group_settings.stamp()).unwrap_or(*stamp);
         }
     }
 

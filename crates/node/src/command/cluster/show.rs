@@ -14,7 +14,7 @@ pub(super) const SLOTS: i64 = 16384;
 /// Whether the client uses TLS, and its view of the nodes.
 fn asker(cx: &NodeCtx<'_, '_>) -> (bool, Option<String>) {
     let info = &cx.session.info;
-    (cx.node.clients.uses_tls(info), cx.node.view_of(info))
+    (cx.node.clients.uses_tls(info), cx.node.access.view_of(info))
 }
 
 /// CLUSTER INFO

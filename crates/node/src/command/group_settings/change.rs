@@ -83,8 +83,9 @@ impl Forward {
         let (args, db) = (self.request.0.as_args(), self.request.1);
         let command = node.find_command(&args);
         !self.client.killed.load(Relaxed)
-            && command
-                .is_some_and(|command| node.check_user(&self.user, db, command, &args).is_ok())
+            && command.is_some_and(|command| {
+                node.access.check_user(&self.user, db, command, &args).is_ok()
+            })
     }
 
     /// Gives the client its encoded reply. If the outcome is unknown there is none, and the connection closes.
@@ -145,7 +146,7 @@ impl Node {
     /// Whether a command changes the group's users or settings.
     #[inline]
     pub(crate) fn changes_group(&self, command: &crate::CommandEntry, args: &Args<'_>) -> bool {
-        self.group_settings.is_on()
+        self.access.group_settings.is_on()
             && match command.spec.name {
                 "acl|setuser" | "acl|deluser" | "acl|load" => true,
                 "function|load" | "function|delete" | "function|flush" | "function|restore" => {
@@ -177,7 +178,7 @@ pub(super) fn begin(cx: &NodeCtx<'_, '_>) -> Result<Image> {
             "READONLY A replica cannot change the group's settings in a transaction.",
         ));
     }
-    let image = node.group_settings.image().filter(|_| node.has_group_settings());
+    let image = node.access.group_settings.image().filter(|_| node.has_group_settings());
     image.map(Arc::unwrap_or_clone).ok_or(WAITING)
 }
 
@@ -188,7 +189,7 @@ pub(super) fn commit(
     image: Image,
     reply: impl FnOnce(&mut Reply),
 ) -> Result {
-    let (node, settings) = (cx.node, &cx.node.group_settings);
+    let (node, settings) = (cx.node, &cx.node.access.group_settings);
     let change =
         settings.commit(node, image, shards::ballot(node), node.log.offset(), cx.session.id());
     let change = change.map_err(|why| {
@@ -321,7 +322,7 @@ pub(crate) fn load_users(
 /// Refuses a CONFIG SET from a router's client that would change only one node of a cluster.
 pub(crate) fn check_routed_directives(cx: &NodeCtx<'_, '_>, args: &Args<'_>) -> Result<()> {
     let is_routed =
-        cx.node.group_settings.is_on() && cx.session.info.databases.database().is_some();
+        cx.node.access.group_settings.is_on() && cx.session.info.databases.database().is_some();
     let names = args.iter().skip(2).step_by(2).filter(|name| is_routed && !is_password(name));
     match names.filter_map(Directive::find).find(|row| !row.is_shared()) {
         Some(row) => Err(CommandError::owned(format!(

@@ -30,7 +30,7 @@ impl Node {
     /// A master without replicas may log nothing, so a change between handshake and PSYNC could be missed. All stripes are held.
     pub(crate) fn check_greeting(&self, session: &Session) -> Result<(), CommandError> {
         match session.handshake.greeted_with {
-            Some(stamp) if stamp != self.group_settings.stamp() => Err(CommandError::new(
+            Some(stamp) if stamp != self.access.group_settings.stamp() => Err(CommandError::new(
                 "LOADING The group's settings have changed during the handshake",
             )),
             _ => Ok(()),
@@ -45,14 +45,14 @@ impl Node {
     pub fn take_master_settings(&self, aux: Option<&[u8]>, tenure: u64) -> Result<(), String> {
         let Some(greeting) = self.ha.repl().link().take_master_settings() else { return Ok(()) };
         let image = parse(aux.and_then(|aux| aux.strip_prefix(b"\0")).unwrap_or(&greeting))?;
-        if self.group_settings.image().is_some_and(|own| *own == image) {
+        if self.access.group_settings.image().is_some_and(|own| *own == image) {
             return Ok(());
         }
         let _all = self.base.all_keys();
         if self.log.tenure() == tenure {
-            let old = self.group_settings.image().unwrap_or_default().version();
-            self.group_settings.shards().note_replacement(old, image.version());
-            self.group_settings.install(self, image, 0)?;
+            let old = self.access.group_settings.image().unwrap_or_default().version();
+            self.access.group_settings.shards().note_replacement(old, image.version());
+            self.access.group_settings.install(self, image, 0)?;
             // It may be in no stream, so this node's own replicas need a new handshake.
             self.ha().master_input(self.base.now().mono(), MasterInput::DropReplicas, None);
         }
@@ -61,13 +61,13 @@ impl Node {
 
     /// Takes an image from the stream of the log's `tenure`. After an error its bytes must not be acknowledged.
     pub(crate) fn take_logged_image(&self, text: &[u8], tenure: u64) -> Result<(), String> {
-        if !self.group_settings.is_on() {
+        if !self.access.group_settings.is_on() {
             return Ok(());
         }
         let image = parse(text)?;
         let _all = self.base.all_keys();
-        if self.log.tenure() == tenure && image.stamp > self.group_settings.stamp() {
-            self.group_settings.install(self, image, 0)?;
+        if self.log.tenure() == tenure && image.stamp > self.access.group_settings.stamp() {
+            self.access.group_settings.install(self, image, 0)?;
         }
         Ok(())
     }

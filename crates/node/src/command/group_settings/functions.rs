@@ -42,7 +42,7 @@ pub(crate) fn change_functions(
     run: NodeFn,
 ) -> Result<After, CommandError> {
     let node = cx.node;
-    let is_shared = node.group_settings.is_on()
+    let is_shared = node.access.group_settings.is_on()
         && node.cluster.is_on()
         && cx.session.info.kind() != ClientKind::Master;
     if cx.session.routed.is_check {

@@ -10,7 +10,6 @@ use crate::exec::connection::HoldReason;
 use crate::{CommandRef, Node, Session, Worker};
 use commands::{CommandError, Flags, Group};
 use resp::Args;
-use role::{Hold, Writes};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// How long a command waits for the image before it is refused.
@@ -53,50 +52,15 @@ fn has_data(command: CommandRef, args: &Args<'_>) -> bool {
 impl Node {
     /// Whether this node's users and settings are known to be its group's or its cluster's.
     pub fn has_group_settings(&self) -> bool {
-        let is_current = || self.group_settings.shards().is_current(self.base.now().mono());
-        !self.group_settings.is_on()
-            || (self.has_shard_settings() && (!self.cluster.is_on() || is_current()))
-    }
-
-    /// Whether it serves as master, or follows one closely.
-    pub fn has_shard_settings(&self) -> bool {
-        let is_sync = self.ha.in_sync().is_on();
-        if self.ha.is_replica() {
-            self.ha.repl().is_link_up()
-                && !self.ha.role().is_cut_off()
-                && !self.group_settings.may_be_stale(self.base.now().mono())
-                && (!is_sync || self.ha.is_in_touch())
-        } else if is_sync {
-            self.ha.sync_allows_reads()
-        } else {
-            matches!(self.ha.role().writes(), Writes::Serve | Writes::Hold(Hold::Draining))
-        }
-    }
-
-    /// `group-settings-peers`
-    fn is_peer(&self, name: &[u8]) -> bool {
-        let config = &self.base.settings().config;
-        // A machine uses its own login once its group has no other servers.
-        if config.masteruser.non_empty().is_some_and(|own| self.access.is_member(own)) {
-            return self.access.is_member(name);
-        }
-        let mut patterns =
-            config.group_settings_peers.iter().filter(|it| !it.is_empty()).peekable();
-        if patterns.peek().is_some() {
-            return patterns.any(|pattern| stdx::glob_match(pattern.as_bytes(), name, false));
-        }
-        name == b"default"
-            || config.masteruser.non_empty() == Some(name)
-            || self
-                .access
-                .find(name)
-                .is_some_and(|user| user.may_change_roles() && !user.rules().has_keys())
+        let is_current = || self.access.group_settings.shards().is_current(self.base.now().mono());
+        !self.access.group_settings.is_on()
+            || (self.access.has_shard_settings() && (!self.cluster.is_on() || is_current()))
     }
 
     /// Whether this is a login of anybody but a peer. A master in sync mode answers it like a read.
     pub(crate) fn is_client_login(&self, command: CommandRef, args: &Args<'_>) -> bool {
-        self.group_settings.is_on()
-            && login_name(command.spec.name, args).is_some_and(|name| !self.is_peer(name))
+        self.access.group_settings.is_on()
+            && login_name(command.spec.name, args).is_some_and(|name| !self.access.is_peer(name))
     }
 
     /// Runs `authenticate` for a user and password, and remembers whether that was early.
@@ -107,7 +71,7 @@ impl Node {
         authenticate: impl FnOnce(&mut Session) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let is_early = !self.has_group_settings();
-        if is_early && !self.is_peer(user) {
+        if is_early && !self.access.is_peer(user) {
             return Err(WAITING);
         }
         authenticate(session)?;
@@ -122,13 +86,13 @@ impl Node {
             return;
         }
         let password = session.early_password.take().unwrap_or_default();
-        if !self.group_settings.is_on() {
+        if !self.access.group_settings.is_on() {
             return;
         }
         if session.authenticated && !session.user.rules().admits(&password) {
-            self.set_default_user(session);
+            session.set_default_user(&self.access);
         }
-        session.early_password = self.must_authenticate(session).then(Box::default);
+        session.early_password = session.must_authenticate(&self.access).then(Box::default);
     }
 
     /// The rules of `group-settings`; `None` if they let the command run.
@@ -143,7 +107,7 @@ impl Node {
             self.is_client_login(command, args) && !self.has_group_settings()
         } else {
             let is_unconfirmed = session.early_password.is_some()
-                && (has_data(command, args) || !self.is_peer(session.user.name()));
+                && (has_data(command, args) || !self.access.is_peer(session.user.name()));
             let is_change = self.changes_group(command, args);
             (is_unconfirmed && !session.info.replica.load(Relaxed))
                 || (is_change && (session.early_password.is_some() || !self.has_group_settings()))

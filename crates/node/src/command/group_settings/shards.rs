@@ -25,19 +25,19 @@ pub fn layout(node: &Node) -> Layout {
 }
 
 pub(super) fn root_master(node: &Node) -> Option<ShardMaster> {
-    layout(node).owner(node.group_settings.image()?.root).cloned()
+    layout(node).owner(node.access.group_settings.image()?.root).cloned()
 }
 
 /// Whether this node is in the root shard.
 pub(super) fn is_root(node: &Node) -> bool {
-    let root = node.group_settings.image().and_then(|image| image.root);
+    let root = node.access.group_settings.image().and_then(|image| image.root);
     root.is_some_and(|root| node.drive_cluster(|machine, _| machine.my_shard() == root))
 }
 
 /// What tells this master's changes from its predecessors'. A cluster has config epochs where the sync record's ballots are
 /// missing, or lie below those of a former root.
 pub(super) fn ballot(node: &Node) -> [u64; 2] {
-    let generation = node.group_settings.stamp()[0];
+    let generation = node.access.group_settings.stamp()[0];
     let ballot = node.ha.appointment().map(|it| [it.ballot[0], it.ballot[1]]);
     match ballot {
         _ if !node.cluster.is_on() => ballot.unwrap_or_default(),
@@ -49,7 +49,7 @@ pub(super) fn ballot(node: &Node) -> [u64; 2] {
 /// The image in force, once its record is in the log. Until there is a root, it gets this shard's own libraries.
 pub fn logged_image(node: &Node) -> Arc<Image> {
     let _all = node.base.all_keys();
-    let mut image = node.group_settings.image().unwrap_or_default();
+    let mut image = node.access.group_settings.image().unwrap_or_default();
     if image.root.is_none() {
         Arc::make_mut(&mut image).libraries = functions::loaded(node);
     }
@@ -67,9 +67,9 @@ pub fn lacks_functions(node: &Node, image: &Image) -> bool {
 /// # Errors
 /// Why that has to be tried again.
 pub fn adopt(node: &Node, old: Version, image: &Image, founds: bool) -> Result<(), String> {
-    let (_all, settings) = (node.base.all_keys(), &node.group_settings);
+    let (_all, settings) = (node.base.all_keys(), &node.access.group_settings);
     let may_log = !node.ha.is_replica()
-        && node.has_shard_settings()
+        && node.access.has_shard_settings()
         && !node.ha.paused(node.base.now().unix(), true);
     if !may_log || settings.image().is_none_or(|own| own.version() != old) {
         return Err("this master is paused, or has changed meanwhile".into());
@@ -112,7 +112,7 @@ pub(super) fn append(node: &Node, targets: Targets, words: &[&[u8]]) {
 /// The request for another master's image. It reports `version` as committed if it is.
 pub fn request(node: &Node, asked: NodeId, version: Version) -> [String; 6] {
     let is_committed =
-        node.group_settings.shards().committed().is_some_and(|it| it.version() == version);
+        node.access.group_settings.shards().committed().is_some_and(|it| it.version() == version);
     let (own, state) = (layout(node).own, if is_committed { "committed" } else { "seen" });
     ["REPLCONF", "cluster-settings", asked.as_str(), own.as_str(), state, &version.to_string()]
         .map(Into::into)
@@ -121,7 +121,7 @@ pub fn request(node: &Node, asked: NodeId, version: Version) -> [String; 6] {
 /// Answers [`request`] with the committed image, or with a null if the caller has it.
 pub(crate) fn answer(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result<After, CommandError> {
     super::follow::may_read_image(cx)?;
-    let (layout, shards) = (layout(cx.node), cx.node.group_settings.shards());
+    let (layout, shards) = (layout(cx.node), cx.node.access.group_settings.shards());
     let (caller, version) =
         NodeId::parse(args.at(3)).zip(Version::parse(args.at(5))).ok_or(CommandError::SYNTAX)?;
     // A change would not wait for the lease of an unknown shard.
@@ -163,12 +163,14 @@ pub(crate) fn check_export(
     slots: &SlotSet,
 ) -> Result<(), CommandError> {
     check_remaining(node, slots)?;
-    let Some(image) = node.group_settings.image().filter(|image| image.root.is_some()) else {
+    let Some(image) = node.access.group_settings.image().filter(|image| image.root.is_some())
+    else {
         return Ok(());
     };
     let shard = node.drive_cluster(|machine, _| machine.shard_of(target));
-    let has_image = shard
-        .is_some_and(|shard| node.group_settings.shards().has_reported(shard, image.version()));
+    let has_image = shard.is_some_and(|shard| {
+        node.access.group_settings.shards().has_reported(shard, image.version())
+    });
     has_image.then_some(()).ok_or(CommandError::new(
         "TRYAGAIN the target lacks the cluster's users and functions: check its `group-settings` and its log",
     ))
@@ -179,7 +181,7 @@ pub(crate) fn check_export(
 /// # Errors
 /// What it lacks.
 pub fn check_import(node: &Node) -> Result<(), &'static str> {
-    if node.group_settings.is_on() && !node.ha.sync_allows_writes() {
+    if node.access.group_settings.is_on() && !node.ha.sync_allows_writes() {
         return Err("the target has too few copies to accept writes: see sync_reason in its INFO");
     }
     node.has_group_settings()

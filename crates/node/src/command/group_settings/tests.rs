@@ -10,7 +10,7 @@ fn start(saved: Option<Image>, change: impl FnOnce(&mut Config)) -> Kit {
         config.group_settings = true;
         change(config);
     });
-    kit.node.note_configured();
+    kit.node.access.note_configured();
     kit.node.start_group_settings(saved);
     kit
 }
@@ -83,7 +83,7 @@ fn bad_input_changes_nothing() {
     ] {
         assert!(kit.line(line).starts_with("-ERR"));
     }
-    assert_eq!(kit.node.group_settings.stamp(), [0; 3]);
+    assert_eq!(kit.node.access.group_settings.stamp(), [0; 3]);
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn a_damaged_file_is_refused() {
 #[test]
 fn info_tells_what_a_restart_would_undo() {
     let mut kit = Kit::default();
-    kit.node.note_configured();
+    kit.node.access.note_configured();
     let fields = |kit: &mut Kit| {
         let info = kit.line("info server");
         info[info.find("users_digest").unwrap()..]
@@ -216,14 +216,14 @@ fn info_tells_what_a_restart_would_undo() {
 fn forced_users_apply_without_a_stamp_until_the_next_image() {
     let mut kit = start(None, |_| {});
     assert_eq!(kit.line("acl setuser a on"), "+OK");
-    let mut kept = Image::clone(&kit.node.group_settings.image().unwrap());
+    let mut kept = Image::clone(&kit.node.access.group_settings.image().unwrap());
     let mut revoked = kept.clone();
     revoked.users.remove(&b"a"[..]);
     revoked.stamp[2] += 1;
     let node = &kit.node;
-    assert!(node.group_settings.force_users(node, &revoked));
-    assert!(node.access.find(b"a").is_none() && node.group_settings.stamp() == kept.stamp);
+    assert!(node.access.group_settings.force_users(node, &revoked));
+    assert!(node.access.find(b"a").is_none() && node.access.group_settings.stamp() == kept.stamp);
     kept.stamp[2] += 2;
-    node.group_settings.install(node, kept, 0).unwrap();
-    assert!(node.access.find(b"a").is_some() && !node.group_settings.has_forced_users());
+    node.access.group_settings.install(node, kept, 0).unwrap();
+    assert!(node.access.find(b"a").is_some() && !node.access.group_settings.has_forced_users());
 }

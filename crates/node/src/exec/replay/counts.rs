@@ -1,6 +1,6 @@
 //! Makes commands that count clients wait until the routers have brought theirs to this master. [`replay::Routers`] decides.
 
-use crate::command::pubsub::HELLO_CHANNEL;
+use crate::access::sentinels::HELLO_CHANNEL;
 use crate::exec::connection::HoldReason;
 use crate::exec::{Admission, NOT_APPOINTED};
 use crate::failover::redirect::NOT_MASTER;
@@ -83,7 +83,8 @@ fn begin_wait(node: &Node, now: MonoMs) -> bool {
 
 /// Call it when a connection has logged in or greeted as a router.
 pub(crate) fn note_arrival(node: &Node, session: &mut Session) {
-    let is_counted = session.info.is_router.load(Relaxed) && !node.must_authenticate(session);
+    let is_counted =
+        session.info.is_router.load(Relaxed) && !session.must_authenticate(&node.access);
     if is_counted
         && !std::mem::replace(&mut session.routed.counts_for_router, true)
         && node.replay.routers.arrive(session.info.router_id)

@@ -330,7 +330,7 @@ fn restricted(kit: &mut Kit, router_id: u64, is_vouched_for: bool) -> Session {
     let id = kit.node.clients.next_id();
     let mut info = crate::ClientInfo::new(id, 0, String::new(), String::new(), 0, false, 0);
     (info.router_id, info.is_vouched_for) = (router_id, is_vouched_for);
-    let mut session = kit.node.new_session(info.into());
+    let mut session = Session::accept(info.into(), &kit.node.access);
     kit.line_of(&mut session, "hello 2 router auth app pw");
     session
 }

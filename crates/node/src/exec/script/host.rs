@@ -117,7 +117,7 @@ impl ScriptHost<'_, '_> {
             }
             let (info, user) = (&self.session.info, &self.session.user);
             let now = self.worker.now;
-            let why = node.note_denied(now, info, user, Context::Lua, denied, command, args);
+            let why = node.access.note_denied(now, info, user, Context::Lua, denied, command, args);
             return Err([b"ERR ACL failure in script: ", &why[..]].concat());
         }
         let config = &self.worker.settings.config;

@@ -49,7 +49,7 @@ impl ImportApplier {
 
         if needed > room
             && settings.evicts()
-            && (node.shard_group.is_on() || !node.group_settings.is_on())
+            && (node.shard_group.is_on() || !node.access.group_settings.is_on())
         {
             let rule = settings.evictable();
             let may_go = |db, entry: &Entry| {

@@ -270,7 +270,7 @@ impl Appender {
             _ => Synced::Soon,
         };
         let syncs = when == Synced::AtOnce;
-        if self.node.access().is_machine() && self.part.take_if(Part::was_resized).is_some() {
+        if self.node.access.is_machine() && self.part.take_if(Part::was_resized).is_some() {
             self.was_resized = true;
         }
         let stamp = self.time_stamp().unwrap_or_default();

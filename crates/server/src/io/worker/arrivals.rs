@@ -106,7 +106,7 @@ impl EventLoop {
         let settings = node.base.shared_settings();
         let config = &settings.config;
         let is_full = node.clients.len() >= config.maxclients as usize;
-        let needs_seat = node.access().is_machine()
+        let needs_seat = node.access.is_machine()
             && routed.is_none()
             && (is_full || !DESCRIPTORS.allows_client(stream.fd()));
         let refusal = (is_full && !needs_seat)
@@ -137,7 +137,7 @@ impl EventLoop {
         let info = Arc::new(info);
         node.clients.add(&info);
         node.base.stats.count_accepted();
-        let mut session = node.new_session(info);
+        let mut session = Session::accept(info, &node.access);
         if needs_seat {
             let (reservation, displaced) =
                 node.clients.reservations.take(id, now, DESCRIPTORS.spare_per_port());
@@ -182,9 +182,9 @@ fn refusal(
 ) -> Option<&'static str> {
     let node: &Node = &shared.node;
     let stranger = peer.is_some_and(|peer| !addr::plain_ip(peer.ip()).is_loopback());
-    let without_password = || node.access().default_user().rules().needs_no_password();
+    let without_password = || node.access.default_user().rules().needs_no_password();
     // A machine asks for a password instead.
-    if config.protected_mode && stranger && without_password() && !node.access().is_machine() {
+    if config.protected_mode && stranger && without_password() && !node.access.is_machine() {
         if shared.in_container {
             return Some(DENIED_IN_CONTAINER);
         }

@@ -78,7 +78,7 @@ impl EventLoop {
                 Message::CutClients => self.cut_clients(),
                 Message::CheckChannels { client } => {
                     if let Some(&at) = self.by_client.get(&client)
-                        && !self.shared.node.may_listen_on(&self.conns[at].session)
+                        && !self.conns[at].session.may_listen_on()
                     {
                         let conn = &mut self.conns[at];
                         conn.closing = true;

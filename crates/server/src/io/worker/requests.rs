@@ -50,7 +50,7 @@ impl Ahead {
         decoder: &mut Decoder,
         bytes: &[u8],
     ) -> Result<(), ProtocolError> {
-        let authenticated = !node.must_authenticate(session);
+        let authenticated = !session.must_authenticate(&node.access);
         let limits = Limits { bulk_max: worker.settings.config.proto_max_bulk_len, authenticated };
         // A script goes to a runner, which cuts it and the requests behind it again.
         let expects_script = worker.mode == Mode::EventLoop

@@ -156,13 +156,13 @@ impl EventLoop {
         let (node, all) = (&self.shared.node, &self.shared.handover.trunks);
         let Some(Ok(peer)) = stream.tcp().map(|tcp| tcp.peer_addr()) else { return };
         if all.count() >= self.worker.settings.config.maxclients as usize + SPARE_TRUNKS
-            || (node.access().is_machine() && !DESCRIPTORS.allows_router(stream.fd()))
+            || (node.access.is_machine() && !DESCRIPTORS.allows_router(stream.fd()))
         {
             _ = stream.write(FULL.as_bytes());
             return node.base.stats.count_rejected();
         }
         stream.deregister(self.poll.registry());
-        let shares_login = node.access().is_machine() || node.cluster().is_on();
+        let shares_login = node.access.is_machine() || node.cluster().is_on();
         let welcome =
             Welcome { run_id: &node.base.run_id, shares_login, pool_bytes: pool_bytes(node) };
         self.add_trunk(Inbound {
@@ -225,7 +225,7 @@ impl EventLoop {
                 Arrival::Channel(channel, client) => self.open_channel(at, channel, client),
                 Arrival::Login(user, password) => {
                     let inbound = &mut self.trunks.inbound[at];
-                    self.shared.node.note_router_login(&inbound.router, &user, &password);
+                    self.shared.node.access.note_router_login(&inbound.router, &user, &password);
                     inbound.login = (user, password);
                 }
                 Arrival::Router(RouterId { id, has_default_heartbeat }) => {
@@ -251,7 +251,7 @@ impl EventLoop {
     fn open_channel(&mut self, at: usize, channel: Channel, client: String) {
         let Inbound { ref router, peer, heartbeat, ref heard_at, router_id, ref login, .. } =
             self.trunks.inbound[at];
-        let is_believed = self.shared.node.believes_router(router, &login.0, &login.1);
+        let is_believed = self.shared.node.access.believes_router(router, &login.0, &login.1);
         let heard_at = Some(Arc::clone(heard_at));
         let mut routed =
             Routed { addr: client, is_believed, router_id, heartbeat, heard_at, alias: None };
