@@ -80,6 +80,7 @@ pub use ha::{
 };
 pub use memory::client_buffers::size_class;
 pub use memory::{Buffer, DefragStats, Memory};
+pub use messages::Messages;
 pub use messages::pubsub::{PubSub, Topic};
 pub use messages::tracking::{Tracking, TrackingCounts};
 pub use node::Node;

@@ -6,7 +6,7 @@ use crate::exec::block::Blocking;
 use crate::exec::registry::registry;
 use crate::exec::sentinel_mode::SentinelMode;
 use crate::messages::pubsub::PubSub;
-use crate::{Base, DataHost, Memory, MemoryLimit, NodeOptions, Storage, lock};
+use crate::{Base, DataHost, Memory, MemoryLimit, Messages, NodeOptions, Storage, lock};
 
 use config::Config;
 use keyspace::Keyspace;
@@ -30,14 +30,14 @@ pub struct Node {
     pub access: Arc<Access>,
     /// All connections.
     pub clients: Arc<Clients>,
-    pub(crate) pubsub: PubSub,
+    /// Subscriptions and tracked keys.
+    pub messages: Arc<Messages>,
     /// The subscriptions of `ROUTER EVENTS`.
     pub(crate) router_events: PubSub,
     /// Who follows this shard's ring; see [`crate::routed::feed::Feed`].
     pub(crate) feeds: PubSub,
     pub(crate) replay: crate::exec::replay::Replay,
-    /// Client-side caching.
-    pub(crate) tracking: crate::Tracking,
+
     /// Blocked connections.
     pub(crate) blocking: Blocking,
     pub(crate) migrations: crate::Migrations,
@@ -71,8 +71,6 @@ macro_rules! parts {
 
 parts! {
 
-    /// All subscriptions.
-    pubsub: PubSub,
     /// Routers' sessions and recent messages.
     replay: crate::exec::replay::Replay,
     /// What it knows of a group with shards.
@@ -91,24 +89,23 @@ impl Node {
     /// An empty node. A sentinel has no `data_host`.
     pub fn new(options: NodeOptions, data_host: Option<Arc<dyn crate::DataHost>>) -> Node {
         let base = Arc::new(Base::new(options, &registry().specs));
-        let (config, started) = (&base.shared_settings().config, base.started);
+        let config = &base.shared_settings().config;
         let storage = Storage::new(&base, data_host.clone().map(|host| host as _));
         let clients = Clients::new(&base);
         let memory = Memory::new(&base, &storage, &clients);
         let access = Access::new(&base, &clients, data_host.is_some());
+        let messages = Messages::new(&base, &clients, &access);
         Node {
             keyspace: Arc::clone(&base.keyspace),
             log: Arc::clone(&base.log),
             ha: Arc::clone(&base.ha),
             key_counts: Default::default(),
             storage,
-            access,
             clients,
-            pubsub: PubSub::default(),
-            router_events: PubSub::default(),
-            feeds: PubSub::default(),
+            messages,
+            router_events: PubSub::new(&base, &access),
+            feeds: PubSub::new(&base, &access),
             replay: Default::default(),
-            tracking: crate::Tracking::new(base.keyspace.stripes(), started as u64),
             blocking: Blocking::default(),
             migrations: crate::Migrations::default(),
             exports: crate::Exports::default(),
@@ -123,6 +120,7 @@ impl Node {
             expiry: Default::default(),
             sentinel: OnceLock::new(),
             data_host,
+            access,
             base,
         }
     }

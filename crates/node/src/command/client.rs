@@ -416,9 +416,15 @@ fn tracking(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     if args.is(2, "on") {
         check_mode(cx.session, mode, &prefixes)?;
-        cx.node.tracking.enable(&cx.node.keyspace, cx.session, mode, redirect, &prefixes);
+        cx.node.messages.tracking.enable(
+            &cx.session.info,
+            &mut cx.session.prefixes,
+            mode,
+            redirect,
+            &prefixes,
+        );
     } else if args.is(2, "off") {
-        cx.node.tracking.disable(&cx.node.keyspace, cx.session);
+        cx.session.stop_tracking(&cx.node.messages.tracking);
     } else {
         return Err(CommandError::SYNTAX);
     }

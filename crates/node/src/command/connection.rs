@@ -118,7 +118,7 @@ fn reset(cx: &mut NodeCtx<'_, '_>, _args: &Args<'_>) -> Result {
     }
     super::transactions::end(cx.node, cx.session);
     super::pubsub::unsubscribe_all(cx.node, cx.session);
-    cx.node.tracking.disable(&cx.node.keyspace, cx.session);
+    cx.session.stop_tracking(&cx.node.messages.tracking);
     cx.node.stop_monitor(cx.session);
     super::pubsub::take_pushes(cx.node, cx.session);
     cx.session.select(0);

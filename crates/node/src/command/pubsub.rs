@@ -82,7 +82,7 @@ fn subscribe(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Result 
             cx.node.replay.expect_events(&*cx.session.info);
         }
         if cx.session.add_topic(topic, name) {
-            cx.node.pubsub.subscribe(topic, name, &cx.session.info);
+            cx.node.messages.pubsub.subscribe(topic, name, &cx.session.info);
         }
         let count = count(cx.session, topic);
         confirm(cx, WORDS[topic as usize].0, Some(name), count);
@@ -156,7 +156,7 @@ fn unsubscribe(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Resul
     let mut left = Vec::with_capacity(names.len());
     for name in &names {
         if cx.session.remove_topic(topic, name) {
-            cx.node.pubsub.unsubscribe(topic, name, cx.session.id());
+            cx.node.messages.pubsub.unsubscribe(topic, name, cx.session.id());
         }
         left.push(count(cx.session, topic));
     }
@@ -206,7 +206,7 @@ pub fn unsubscribe_all(node: &Node, session: &mut Session) {
     }
     for topic in [Topic::Channel, Topic::Pattern, Topic::Shard] {
         for name in session.take_topics(topic) {
-            node.pubsub.unsubscribe(topic, &name, session.id());
+            node.messages.pubsub.unsubscribe(topic, &name, session.id());
         }
     }
     take_pushes(node, session);
@@ -281,7 +281,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     // A shorter message takes about as much as each subscription has already.
     if !shard && args.encoded_len() >= 512 {
         cx.reply.quota().take_with(|| {
-            args.encoded_len() * (node.pubsub.copies(channel) + node.feeds.copies(channel))
+            args.encoded_len() * (node.messages.pubsub.copies(channel) + node.feeds.copies(channel))
         })?;
     }
     if cx.in_exec || cx.session.routed.numbering.is_some() {
@@ -295,11 +295,12 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
         false => Audience::All,
     };
     let event = Event { shard, channel, message };
-    let mut receivers = node.pubsub.publish_to(node, audience, &event, own, &mut cx.session.after);
+    let mut receivers =
+        node.messages.pubsub.publish_to(audience, &event, own, &mut cx.session.after);
     let is_fed = audience == Audience::Unnumbered && node.shard_group.is_on();
     if is_fed {
-        receivers =
-            node.pubsub.receivers(audience, &event) + node.feeds.receivers(Audience::All, &event);
+        receivers = node.messages.pubsub.receivers(audience, &event)
+            + node.feeds.receivers(Audience::All, &event);
         cx.worker.record.push_numbered(|out| {
             ::replay::Message { shard, channel, message }.encode_for_shard(out)
         });
@@ -351,7 +352,7 @@ fn channels(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Result {
     if args.len() > 3 {
         return Err(super::subcommand_error(args, "PUBSUB"));
     }
-    let channels = cx.node.pubsub.channels(topic, args.get(2));
+    let channels = cx.node.messages.pubsub.channels(topic, args.get(2));
     cx.reply.array(channels.len());
     channels.iter().for_each(|channel| cx.reply.bulk(channel));
     Ok(After::Done)
@@ -363,7 +364,7 @@ const NUMPAT: Command<NodeFn> = Command::new(
         .since("2.8.0")
         .doc("O(1)", "Counts the patterns that have subscribers."),
     |cx, _| {
-        cx.reply.count(cx.node.pubsub.count(Topic::Pattern));
+        cx.reply.count(cx.node.messages.pubsub.count(Topic::Pattern));
         Ok(After::Done)
     },
 );
@@ -389,7 +390,7 @@ fn numsub(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Result {
     cx.reply.array((args.len() - 2) * 2);
     for channel in args.iter().skip(2) {
         cx.reply.bulk(channel);
-        cx.reply.count(cx.node.pubsub.listeners(topic, channel));
+        cx.reply.count(cx.node.messages.pubsub.listeners(topic, channel));
     }
     Ok(After::Done)
 }

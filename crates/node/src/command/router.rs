@@ -225,7 +225,7 @@ impl<'a> Call<'a> {
     /// `INVALIDATE` flushes the caches that depend on this connection through CLIENT TRACKING REDIRECT.
     fn invalidate(self) -> Result {
         if !self.node.replay.has_flaw(Flaw::NoInvalidation) {
-            self.node.invalidate_redirected(&self.session.info);
+            self.node.messages.tracking.invalidate_redirected(&self.session.info);
         }
         self.reply.ok();
         Ok(Next::Continue)
@@ -391,7 +391,7 @@ impl<'a> Call<'a> {
                     false => {
                         let had_begun =
                             |topic, name: &[u8]| recent.since(topic, name) <= Some(time);
-                        event.encode_for(call.session, had_begun, &mut frames)
+                        call.session.encode_event(&event, had_begun, &mut frames)
                     }
                 }
                 frames.into_bytes()

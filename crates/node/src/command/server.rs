@@ -447,7 +447,7 @@ impl Node {
         super::pubsub::unsubscribe_all(self, session);
         crate::command::router::databases::forget_events(self, session);
         crate::exec::replay::forget_feed(self, session);
-        self.tracking.disable(&self.keyspace, session);
+        session.stop_tracking(&self.messages.tracking);
         self.stop_monitor(session);
         if let State::Blocked(waiting) = session.enter(State::Ready)
             && let Some(blocked) = self.blocking.get(waiting.ticket)

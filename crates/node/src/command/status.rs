@@ -193,7 +193,7 @@ fn clients(src: &Source<'_>, out: &mut Fields) {
         ("client_recent_max_input_buffer", largest(|client| client.qbuf.load(Relaxed))),
         ("client_recent_max_output_buffer", largest(|client| client.omem.load(Relaxed))),
         ("blocked_clients", src.node.blocking.len() as u64 + held),
-        ("tracking_clients", src.node.tracking.counts().clients as u64),
+        ("tracking_clients", src.node.messages.tracking.counts().clients as u64),
         ("pubsub_clients", is(ClientKind::Pubsub)),
         ("watching_clients", watching),
         ("clients_in_timeout_table", src.node.blocking.timed() as u64),

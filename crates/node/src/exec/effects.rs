@@ -14,25 +14,6 @@ use resp::Args;
 const EVENT_BYTES: usize = 64;
 
 impl Node {
-    /// Notes for a connection in tracking mode which keys it has read; their stripes are held. (Only
-    /// MEMORY USAGE names a key and does not hold its stripe; nobody caches its answer.)
-    #[cold]
-    pub(super) fn remember_reads(
-        &self,
-        client: u64,
-        keys: &mut Keys<'_>,
-        command: CommandRef,
-        args: &Args<'_>,
-    ) {
-        let held = keys.held().mask();
-        for (at, _) in keys_of(command.spec, args).unwrap_or_default() {
-            let stripe = self.keyspace.stripe_of(args.at(at));
-            if held.has(stripe) {
-                self.tracking.remember(stripe, args.at(at), client);
-            }
-        }
-    }
-
     /// After one command's run: what it changed goes where it belongs. `alone`: see [`Node::collect`].
     #[allow(clippy::too_many_arguments)]
     pub(super) fn settle(
@@ -106,11 +87,11 @@ impl Node {
             if !changes.flushed_one_slot {
                 self.spoil_imports();
             }
-            self.all_keys_changed(&mut own);
+            self.messages.tracking.all_keys_changed(&mut own);
         }
         if !changes.modified.is_empty() {
             let keys = std::mem::take(&mut changes.modified);
-            self.keys_changed(keys, &mut own, &mut worker.changed);
+            self.messages.tracking.keys_changed(keys, &mut own, &mut worker.changed);
         }
         if !changes.ready.is_empty() {
             worker.ready.extend(changes.ready.drain(..));

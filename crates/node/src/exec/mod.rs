@@ -117,11 +117,11 @@ impl Node {
         {
             return crate::command::router::run(self, worker, session, args, reply);
         }
-        if self.tracking.is_active() {
+        if self.messages.tracking.is_active() {
             // Who asks hears of keys that go for lack of room before the reply. Source: redis 7.2 `server.c:processCommand`.
             let mut before = Vec::new();
             let mut own = Own { id: session.info.id, after: &mut before };
-            self.limit_tracking(worker.settings.memory.tracking_keys, &mut own);
+            self.messages.tracking.limit_tracking(worker.settings.memory.tracking_keys, &mut own);
             reply.buffer_mut().extend_from_slice(&before);
         }
         let mark = reply.mark();
@@ -664,7 +664,7 @@ impl Node {
         // Of a script the keys count that its commands read, not those that it declares.
         let reads = command.spec.flags & (Flags::READONLY | Flags::NO_MANDATORY_KEYS);
         if session.tracks_reads() && reads == Flags::READONLY {
-            self.remember_reads(session.id(), keys, command, args);
+            self.messages.tracking.remember_reads(session.id(), keys, command, args);
         }
         result.map(|_| outcome)
     }

@@ -102,10 +102,10 @@ impl Node {
             Audience::Unrouted
         };
         for event in events {
-            if self.pubsub.has_listeners() {
+            if self.messages.pubsub.has_listeners() {
                 messages(notify, event, (event.db, &event.key), |channel, message| {
                     let event = Event { shard: false, channel, message };
-                    self.pubsub.publish_to(self, audience, &event, own, own_out);
+                    self.messages.pubsub.publish_to(audience, &event, own, own_out);
                 });
             }
             if self.router_events.has_listeners()
@@ -113,7 +113,7 @@ impl Node {
             {
                 messages(notify, event, name, |channel, message| {
                     let event = Event { shard: false, channel, message };
-                    self.router_events.publish_to(self, Audience::Routed, &event, 0, own_out);
+                    self.router_events.publish_to(Audience::Routed, &event, 0, own_out);
                 });
             }
         }

@@ -320,7 +320,7 @@ impl Node {
         }
         let is_logged = !events.is_empty() && self.logs_events();
         self.record_removal(key, if is_logged { events } else { &[] }, push);
-        self.key_went(key);
+        self.messages.tracking.key_went(key);
         let notify = self.base.settings.load().notify;
         self.publish_events(notify, events, is_logged, |_| false, 0, &mut Vec::new());
     }

@@ -219,7 +219,7 @@ impl Node {
             self.clients.finish_cleanup();
         }
         if !worker.changed.is_empty() {
-            self.broadcast(&mut worker.changed, own);
+            self.messages.tracking.broadcast(&mut worker.changed, own);
         }
     }
 

@@ -71,7 +71,7 @@ impl Node {
         }
         let position = request.append(self, worker, None, None, Some(reply));
         if *is_tracked {
-            self.remember_reads(blocked.client, keys, command, &args);
+            self.messages.tracking.remember_reads(blocked.client, keys, command, &args);
         }
         reply.buffer_mut().extend_from_slice(&after);
         (Served::Ran, position)

@@ -3,12 +3,12 @@
 use crate::clients::info::ClientInfo;
 use crate::exec::connection::State;
 use crate::exec::registry::CommandRef;
-use crate::messages::pubsub::Topic;
+use crate::messages::pubsub::{Event, Topic};
 use crate::routed::session::RoutedSession;
-use crate::{Access, Track, UserCell};
+use crate::{Access, Track, Tracking, UserCell};
 use keyspace::WatchFlag;
 use replication::Position;
-use resp::{OwnedArgs, Protocol};
+use resp::{OwnedArgs, Protocol, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -355,5 +355,29 @@ impl Session {
         self.info.subs.store(self.channels.len() as u32, Relaxed);
         self.info.psubs.store(self.patterns.len() as u32, Relaxed);
         self.info.ssubs.store(self.shards.len() as u32, Relaxed);
+    }
+
+    /// CLIENT TRACKING OFF
+    pub(crate) fn stop_tracking(&mut self, tracking: &Tracking) {
+        self.caching = false;
+        tracking.disable(&self.info, &mut self.prefixes);
+    }
+
+    /// Writes a message as this connection hears it, once for each subscription that matches and `counts`.
+    pub(crate) fn encode_event(
+        &self,
+        event: &Event<'_>,
+        counts: impl Fn(Topic, &[u8]) -> bool,
+        reply: &mut Reply,
+    ) {
+        let topic = if event.shard { Topic::Shard } else { Topic::Channel };
+        if self.topics(topic).contains(event.channel) && counts(topic, event.channel) {
+            event.encode(None, reply);
+        }
+        for pattern in self.patterns.iter().filter(|_| !event.shard) {
+            if stdx::glob_match(pattern, event.channel, false) && counts(Topic::Pattern, pattern) {
+                event.encode(Some(pattern), reply);
+            }
+        }
     }
 }

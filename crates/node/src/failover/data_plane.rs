@@ -1,6 +1,7 @@
 //! The node as the data plane of [`ha`].
 
 use crate::access::sentinels::HELLO_CHANNEL;
+use crate::messages::tracking::Own;
 use crate::storage::disk_errors::Writer;
 use crate::{AofState, Message, Node, Settings, lock};
 use config::Config;
@@ -184,7 +185,7 @@ impl DataPlane for Node {
     }
 
     fn tell_sentinels(&self, text: &str) {
-        self.pubsub.publish(self, false, HELLO_CHANNEL, text.as_bytes(), 0, &mut Vec::new());
+        self.messages.pubsub.publish(false, HELLO_CHANNEL, text.as_bytes(), 0, &mut Vec::new());
     }
 
     fn is_cluster(&self) -> bool {
@@ -197,5 +198,13 @@ impl DataPlane for Node {
         call: &mut dyn FnMut(&mut cluster::Cluster, cluster::Now),
     ) {
         if has_outputs { self.call_cluster(call) } else { self.drive_cluster(call) }
+    }
+}
+
+impl Node {
+    /// The data set is being replaced: tracked keys are invalid, and so are routers' sessions. The stripes are held.
+    pub fn data_set_emptied(&self) {
+        self.replay.forget(self);
+        self.messages.tracking.all_keys_changed(&mut Own { id: 0, after: &mut Vec::new() });
     }
 }

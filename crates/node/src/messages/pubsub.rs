@@ -4,8 +4,9 @@
 //! each listener's worker. Shard channels have names of their own, and no pattern matches them. What is
 //! published on another node of a cluster comes from the driver of its bus.
 
-use crate::base::lock;
+use crate::access::Access;
 use crate::base::mailbox::{Mailbox, Message};
+use crate::base::{Base, lock};
 use crate::clients::info::ClientInfo;
 use hashbrown::HashMap;
 use resp::{Protocol, Reply};
@@ -77,7 +78,7 @@ impl Audience {
 
     fn push_of(self, frames: Reply) -> Vec<u8> {
         match self {
-            Audience::Numbered(number) => crate::exec::replay::wrap(number, frames.bytes()),
+            Audience::Numbered(number) => replay::wrap(number, frames.bytes()),
             Audience::Routed => {
                 let mut push = Reply::new(Protocol::Resp3);
                 push.push(2);
@@ -98,24 +99,6 @@ pub(crate) struct Event<'a> {
 }
 
 impl Event<'_> {
-    /// As a connection hears it, once for each subscription that matches and `counts`.
-    pub(crate) fn encode_for(
-        &self,
-        session: &crate::Session,
-        counts: impl Fn(Topic, &[u8]) -> bool,
-        reply: &mut Reply,
-    ) {
-        let topic = if self.shard { Topic::Shard } else { Topic::Channel };
-        if session.topics(topic).contains(self.channel) && counts(topic, self.channel) {
-            self.encode(None, reply);
-        }
-        for pattern in session.patterns.iter().filter(|_| !self.shard) {
-            if stdx::glob_match(pattern, self.channel, false) && counts(Topic::Pattern, pattern) {
-                self.encode(Some(pattern), reply);
-            }
-        }
-    }
-
     /// As a listener to the channel, or to a pattern, hears it.
     pub(crate) fn encode(&self, pattern: Option<&[u8]>, reply: &mut Reply) {
         match pattern {
@@ -171,22 +154,28 @@ impl Event<'_> {
 }
 
 /// Behind a router, a group of machines is one server. So only a pattern that names the sentinels' channels matches them there.
-fn is_hidden(node: &crate::Node, client: &ClientInfo, pattern: &[u8], channel: &[u8]) -> bool {
+fn is_hidden(access: &Access, client: &ClientInfo, pattern: &[u8], channel: &[u8]) -> bool {
     channel.starts_with(b"__sentinel__:")
         && !pattern.starts_with(b"__sentinel")
         && client.is_router.load(Ordering::Relaxed)
-        && node.access.is_machine()
+        && access.is_machine()
 }
 
 /// All subscriptions of this node.
-#[derive(Default)]
 pub struct PubSub {
+    base: Arc<Base>,
+    access: Arc<Access>,
     tables: Mutex<Tables>,
     /// Channels and patterns that somebody listens to: publishing to nobody costs one load.
     count: AtomicUsize,
 }
 
 impl PubSub {
+    pub(crate) fn new(base: &Arc<Base>, access: &Arc<Access>) -> PubSub {
+        let (tables, count) = Default::default();
+        PubSub { base: Arc::clone(base), access: Arc::clone(access), tables, count }
+    }
+
     /// Subscribes; false if it was before.
     pub fn subscribe(&self, topic: Topic, name: &[u8], client: &Arc<ClientInfo>) -> bool {
         let mut tables = lock(&self.tables);
@@ -241,27 +230,19 @@ impl PubSub {
     /// that it precedes its reply.
     pub fn publish(
         &self,
-        node: &crate::Node,
         shard: bool,
         channel: &[u8],
         message: &[u8],
         own: u64,
         own_out: &mut Vec<u8>,
     ) -> usize {
-        self.publish_to(node, Audience::All, &Event { shard, channel, message }, own, own_out)
+        self.publish_to(Audience::All, &Event { shard, channel, message }, own, own_out)
     }
 
     /// The same for a message from the cluster bus.
-    pub fn relay(
-        &self,
-        node: &crate::Node,
-        shard: bool,
-        is_logged: bool,
-        channel: &[u8],
-        message: &[u8],
-    ) {
+    pub fn relay(&self, shard: bool, is_logged: bool, channel: &[u8], message: &[u8]) {
         let audience = if is_logged { Audience::Unnumbered } else { Audience::All };
-        self.publish_to(node, audience, &Event { shard, channel, message }, 0, &mut Vec::new());
+        self.publish_to(audience, &Event { shard, channel, message }, 0, &mut Vec::new());
     }
 
     /// The number of subscriptions of an audience that a message matches.
@@ -282,7 +263,6 @@ impl PubSub {
     /// Sends a message to some of the listeners. It still counts them all.
     pub(crate) fn publish_to(
         &self,
-        node: &crate::Node,
         audience: Audience,
         event: &Event<'_>,
         own: u64,
@@ -303,7 +283,7 @@ impl PubSub {
         };
         // The order in which a router's subscriber gets them again after a failover.
         matching.sort_unstable_by_key(|(pattern, _)| *pattern);
-        let mailbox = |worker: usize| node.base.mailboxes.get(worker);
+        let mailbox = |worker: usize| self.base.mailboxes.get(worker);
         if matching.is_empty() {
             return direct
                 .map_or(0, |listeners| event.to_all(listeners, audience, mailbox, own, own_out));
@@ -311,7 +291,7 @@ impl PubSub {
         // A client that gets the message several times gets all of them in one piece, as from a
         // server with one thread: what it sends upon the first comes too late to part them.
         let mut receivers = 0;
-        let limit = node.base.settings.load().config.client_output_buffer_limit.pubsub.hard_bytes;
+        let limit = self.base.settings.load().config.client_output_buffer_limit.pubsub.hard_bytes;
         let mut deliveries: BTreeMap<u64, (usize, Reply)> = BTreeMap::new();
         let mut deliver = |client: &ClientInfo, pattern: Option<&[u8]>| {
             receivers += 1;
@@ -330,7 +310,8 @@ impl PubSub {
             deliver(client, None);
         }
         for (pattern, listeners) in matching {
-            let shown = listeners.values().filter(|it| !is_hidden(node, it, pattern, channel));
+            let shown =
+                listeners.values().filter(|it| !is_hidden(&self.access, it, pattern, channel));
             shown.for_each(|client| deliver(client, Some(pattern)));
         }
         for (client, (worker, reply)) in deliveries {
@@ -345,12 +326,7 @@ impl PubSub {
 
     /// Sends a message to all listeners of a channel, to each as `message` says it for them. From
     /// here nobody publishes that listens.
-    pub fn publish_each<'m>(
-        &self,
-        node: &crate::Node,
-        channel: &[u8],
-        message: &dyn Fn(&ClientInfo) -> &'m [u8],
-    ) {
+    pub fn publish_each<'m>(&self, channel: &[u8], message: &dyn Fn(&ClientInfo) -> &'m [u8]) {
         let tables = lock(&self.tables);
         let mut deliveries: BTreeMap<u64, (usize, Reply)> = BTreeMap::new();
         let mut deliver = |client: &ClientInfo, pattern: Option<&[u8]>| {
@@ -364,12 +340,13 @@ impl PubSub {
         });
         for (pattern, listeners) in &tables.patterns {
             if stdx::glob_match(pattern, channel, false) {
-                let shown = listeners.values().filter(|it| !is_hidden(node, it, pattern, channel));
+                let shown =
+                    listeners.values().filter(|it| !is_hidden(&self.access, it, pattern, channel));
                 shown.for_each(|client| deliver(client, Some(pattern)));
             }
         }
         for (client, (worker, reply)) in deliveries {
-            node.base.tell_worker(worker, Message::Push { client, bytes: reply.into_bytes() });
+            self.base.tell_worker(worker, Message::Push { client, bytes: reply.into_bytes() });
         }
     }
 
@@ -389,5 +366,11 @@ impl PubSub {
     /// How many names of a kind have listeners.
     pub fn count(&self, topic: Topic) -> usize {
         lock(&self.tables).of(topic).len()
+    }
+}
+
+impl<'a> From<replay::Message<'a>> for Event<'a> {
+    fn from(replay::Message { shard, channel, message }: replay::Message<'a>) -> Self {
+        Event { shard, channel, message }
     }
 }

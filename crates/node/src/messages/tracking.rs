@@ -22,13 +22,16 @@
 //! mailboxes.
 //! Source: redis 7.0 `tracking.c`.
 
-use crate::base::lock;
+use crate::base::command_table::CommandId;
 use crate::base::mailbox::Message;
+use crate::base::{Base, lock};
+use crate::clients::Clients;
 use crate::clients::info::{ClientInfo, Track};
 use crate::{Node, Session};
+use commands::keys_of;
 use hashbrown::HashTable;
-use keyspace::Keyspace;
-use resp::{Protocol, Reply};
+use keyspace::{Keys, Keyspace};
+use resp::{Args, Protocol, Reply};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicUsize;
@@ -125,9 +128,11 @@ pub struct TrackingCounts {
 
 /// Who tracks what.
 pub struct Tracking {
+    base: Arc<Base>,
+    clients: Arc<Clients>,
     /// Serialises turning it on and off. It holds each REDIRECT: the receiver's public ID, and the tracking connection.
     switch: Mutex<BTreeSet<(u64, u64)>>,
-    clients: AtomicUsize,
+    trackers: AtomicUsize,
     /// One for each stripe.
     tables: Box<[Mutex<Table>]>,
     keys: AtomicUsize,
@@ -149,30 +154,32 @@ enum What<'a> {
 }
 
 impl Tracking {
-    pub(crate) fn new(stripes: usize, seed: u64) -> Tracking {
+    pub(super) fn new(base: &Arc<Base>, clients: &Arc<Clients>) -> Tracking {
         Tracking {
             switch: Mutex::default(),
-            clients: AtomicUsize::new(0),
-            tables: (0..stripes).map(|_| Mutex::default()).collect(),
+            trackers: AtomicUsize::new(0),
+            base: Arc::clone(base),
+            clients: Arc::clone(clients),
+            tables: (0..base.keyspace.stripes()).map(|_| Mutex::default()).collect(),
             keys: AtomicUsize::new(0),
             items: AtomicUsize::new(0),
             prefixes: Mutex::default(),
             prefix_count: AtomicUsize::new(0),
             over: AtomicUsize::new(0),
-            rng: Mutex::new(Prng::new(seed)),
+            rng: Mutex::new(Prng::new(base.started as u64)),
         }
     }
 
     /// True while anybody tracks.
     #[inline]
     pub(crate) fn is_active(&self) -> bool {
-        self.clients.load(Relaxed) > 0
+        self.trackers.load(Relaxed) > 0
     }
 
     /// Counts for INFO.
     pub fn counts(&self) -> TrackingCounts {
         TrackingCounts {
-            clients: self.clients.load(Relaxed),
+            clients: self.trackers.load(Relaxed),
             keys: self.keys.load(Relaxed),
             items: self.items.load(Relaxed),
             prefixes: self.prefix_count.load(Relaxed),
@@ -182,17 +189,17 @@ impl Tracking {
     /// Turns tracking on, or changes its mode. Call it with all stripes held.
     pub(crate) fn enable(
         &self,
-        space: &Keyspace,
-        session: &mut Session,
+        info: &Arc<ClientInfo>,
+        own_prefixes: &mut BTreeSet<Vec<u8>>,
         mode: Track,
         redirect: u64,
         prefixes: &[&[u8]],
     ) {
         let mut redirects = lock(&self.switch);
-        let info = &session.info;
+
         if !info.track().contains(Track::ON) {
-            self.clients.fetch_add(1, Relaxed);
-            space.note_changes(true);
+            self.trackers.fetch_add(1, Relaxed);
+            self.base.keyspace.note_changes(true);
         }
         redirects.remove(&(info.redirect.swap(redirect, Relaxed), info.id));
         redirects.extend((redirect != 0).then_some((redirect, info.id)));
@@ -205,26 +212,25 @@ impl Tracking {
         let mut table = lock(&self.prefixes);
         for prefix in prefixes {
             table.entry(prefix.to_vec()).or_default().insert(info.id, Arc::clone(info));
-            session.prefixes.insert(prefix.to_vec());
+            own_prefixes.insert(prefix.to_vec());
         }
         self.prefix_count.store(table.len(), Relaxed);
     }
 
     /// Turns tracking off. What the tables remember of the connection goes with time.
-    pub(crate) fn disable(&self, space: &Keyspace, session: &mut Session) {
-        session.caching = false;
-        if session.info.track().is_empty() {
+    pub(crate) fn disable(&self, info: &ClientInfo, own_prefixes: &mut BTreeSet<Vec<u8>>) {
+        if info.track().is_empty() {
             return;
         }
         let mut redirects = lock(&self.switch);
-        session.info.tracking.store(0, Relaxed);
-        redirects.remove(&(session.info.redirect.swap(0, Relaxed), session.id()));
-        let prefixes = std::mem::take(&mut session.prefixes);
+        info.tracking.store(0, Relaxed);
+        redirects.remove(&(info.redirect.swap(0, Relaxed), info.id));
+        let prefixes = std::mem::take(own_prefixes);
         if !prefixes.is_empty() {
             let mut table = lock(&self.prefixes);
             for prefix in prefixes {
                 if let Some(clients) = table.get_mut(&prefix) {
-                    clients.remove(&session.info.id);
+                    clients.remove(&info.id);
                     if clients.is_empty() {
                         table.remove(&prefix);
                     }
@@ -232,9 +238,9 @@ impl Tracking {
             }
             self.prefix_count.store(table.len(), Relaxed);
         }
-        if self.clients.fetch_sub(1, Relaxed) == 1 {
+        if self.trackers.fetch_sub(1, Relaxed) == 1 {
             // Nobody is left to be told; writers need not look any more.
-            space.note_changes(false);
+            self.base.keyspace.note_changes(false);
             self.clear();
         }
     }
@@ -277,9 +283,9 @@ pub(crate) struct Own<'a> {
     pub(crate) after: &'a mut Vec<u8>,
 }
 
-impl Node {
+impl Tracking {
     /// Keys have changed whose stripes are held: those who have read them are told, and BCAST
-    /// messages are put together for [`Node::broadcast`].
+    /// messages are put together for [`Tracking::broadcast`].
     pub(crate) fn keys_changed(
         &self,
         keys: Vec<Box<[u8]>>,
@@ -287,21 +293,20 @@ impl Node {
         broadcast: &mut Broadcast,
     ) {
         for key in keys {
-            if self.tracking.keys.load(Relaxed) > 0 {
+            if self.keys.load(Relaxed) > 0 {
                 self.invalidate(&key, own);
             }
-            if self.tracking.broadcasts() {
+            if self.broadcasts() {
                 broadcast.insert(key, own.id);
             }
         }
     }
 
     fn invalidate(&self, key: &[u8], own: &mut Own<'_>) {
-        let tracking = &self.tracking;
-        let Some(table) = tracking.tables.get(self.keyspace.stripe_of(key)) else { return };
+        let Some(table) = self.tables.get(self.base.keyspace.stripe_of(key)) else { return };
         let mut table = lock(table);
         if let Some(tracked) = table.remove(hash_bytes(key), key) {
-            tracking.forgot(&tracked);
+            self.forgot(&tracked);
             self.tell_readers(&tracked, own);
         }
     }
@@ -321,7 +326,7 @@ impl Node {
 
     /// A key has gone by itself (its time, or want of memory); its stripe is held.
     pub(crate) fn key_went(&self, key: &[u8]) {
-        if !self.keyspace.notes_changes() {
+        if !self.base.keyspace.notes_changes() {
             return;
         }
         let (mut broadcast, mut after) = (Broadcast::new(), Vec::new());
@@ -336,7 +341,7 @@ impl Node {
             return;
         }
         let changed = std::mem::take(changed);
-        let prefixes = lock(&self.tracking.prefixes);
+        let prefixes = lock(&self.prefixes);
         for (prefix, clients) in prefixes.iter() {
             let keys: Vec<(&[u8], u64)> = changed
                 .range(Box::from(prefix.as_slice())..)
@@ -363,10 +368,10 @@ impl Node {
     /// All keys of a database, or of all, have gone; the stripes are held. Nothing is remembered
     /// any more, and everybody is told so.
     pub(crate) fn all_keys_changed(&self, own: &mut Own<'_>) {
-        if !self.tracking.is_active() {
+        if !self.is_active() {
             return;
         }
-        self.tracking.clear();
+        self.clear();
         self.invalidate_all(own);
     }
 
@@ -389,20 +394,14 @@ impl Node {
         if client.redirect.load(Relaxed) != 0 {
             self.send_invalidation(client, What::All, own);
         }
-        if lock(&self.tracking.switch).range((id, 0)..=(id, u64::MAX)).next().is_some() {
+        if lock(&self.switch).range((id, 0)..=(id, u64::MAX)).next().is_some() {
             self.deliver(client, message(client, What::All, true), own);
         }
     }
 
-    /// The data set is being replaced: tracked keys are invalid, and so are routers' sessions. The stripes are held.
-    pub fn data_set_emptied(&self) {
-        self.replay.forget(self);
-        self.all_keys_changed(&mut Own { id: 0, after: &mut Vec::new() });
-    }
-
     /// Goes on with what commands have left of too many keys; called from time to time.
     pub fn check_tracking(&self) {
-        if self.tracking.is_active() {
+        if self.is_active() {
             let max = self.base.settings.load().memory.tracking_keys;
             self.limit_tracking(max, &mut Own { id: 0, after: &mut Vec::new() });
         }
@@ -411,29 +410,28 @@ impl Node {
     /// Keeps the tables within `tracking-table-max-keys`: keys go as if they had changed, the more
     /// at a time the longer there have been too many.
     pub(crate) fn limit_tracking(&self, max: u64, own: &mut Own<'_>) {
-        let tracking = &self.tracking;
-        let fits = || tracking.keys.load(Relaxed) as u64 <= max;
+        let fits = || self.keys.load(Relaxed) as u64 <= max;
         if max == 0 || fits() {
-            if tracking.over.load(Relaxed) != 0 {
-                tracking.over.store(0, Relaxed);
+            if self.over.load(Relaxed) != 0 {
+                self.over.store(0, Relaxed);
             }
             return;
         }
-        let rounds = tracking.over.fetch_add(1, Relaxed).saturating_add(1);
-        let mut rng = lock(&tracking.rng);
-        let count = tracking.tables.len();
+        let rounds = self.over.fetch_add(1, Relaxed).saturating_add(1);
+        let mut rng = lock(&self.rng);
+        let count = self.tables.len();
         for _ in 0..rounds.saturating_mul(100) {
             let first = rng.below(count as u64) as usize;
-            for table in tracking.tables.iter().cycle().skip(first).take(count) {
+            for table in self.tables.iter().cycle().skip(first).take(count) {
                 let mut table = lock(table);
                 if let Some(tracked) = table.remove_any(&mut rng) {
-                    tracking.forgot(&tracked);
+                    self.forgot(&tracked);
                     self.tell_readers(&tracked, own);
                     break;
                 }
             }
             if fits() {
-                tracking.over.store(0, Relaxed);
+                self.over.store(0, Relaxed);
                 return;
             }
         }
@@ -464,6 +462,25 @@ impl Node {
             own.after.extend_from_slice(&bytes);
         } else {
             self.base.tell_worker(receiver.worker(), Message::Push { client: receiver.id, bytes });
+        }
+    }
+
+    /// Notes for a connection in tracking mode which keys it has read; their stripes are held. (Only
+    /// MEMORY USAGE names a key and does not hold its stripe; nobody caches its answer.)
+    #[cold]
+    pub(crate) fn remember_reads(
+        &self,
+        client: u64,
+        keys: &mut Keys<'_>,
+        command: &CommandId,
+        args: &Args<'_>,
+    ) {
+        let held = keys.held().mask();
+        for (at, _) in keys_of(command.spec, args).unwrap_or_default() {
+            let stripe = self.base.keyspace.stripe_of(args.at(at));
+            if held.has(stripe) {
+                self.remember(stripe, args.at(at), client);
+            }
         }
     }
 }

@@ -383,9 +383,9 @@ impl Node {
     pub fn slots_lost(&self, slots: &[u16], delete: bool, between: &mut dyn FnMut()) {
         let set: cluster::SlotSet = slots.iter().copied().collect();
         let lost = |name: &[u8]| set.contains(key_hash_slot(name));
-        let channels = self.pubsub.channels(Topic::Shard, None);
+        let channels = self.messages.pubsub.channels(Topic::Shard, None);
         for channel in channels.into_iter().filter(|channel| lost(channel)) {
-            for client in self.pubsub.close_shard_channel(&channel) {
+            for client in self.messages.pubsub.close_shard_channel(&channel) {
                 let channel = channel.clone();
                 self.base.tell_worker(
                     client.worker(),

@@ -59,8 +59,8 @@ impl Node {
     pub(crate) fn follow_ownership(&self, old: &Routes, new: &Routes) {
         // MIGRATE has invalidated the keys that moved one by one.
         let is_lost = |slot| old.is_of_shard(slot) && !old.moving(slot) && new.is_foreign(slot);
-        if self.tracking.is_active() && (0..SLOTS).any(is_lost) {
-            self.flush_caches();
+        if self.messages.tracking.is_active() && (0..SLOTS).any(is_lost) {
+            self.messages.tracking.flush_caches();
         }
         if !new.replica && (0..SLOTS).any(|slot| old.is_mine(slot) != new.is_mine(slot)) {
             self.replay.routers.renew_wait(self.base.now().mono());

@@ -34,11 +34,11 @@ fn who_has_read_a_key_is_told_once() {
     kit.line_of(&mut reader, "mget k l");
     kit.check(&[("set k 1", "+OK"), ("set k 2", "+OK")]);
     assert_eq!(told(&kit, &reader), ">2 $10 invalidate *1 $1 k");
-    assert_eq!(kit.node.tracking.counts().keys, 1);
+    assert_eq!(kit.node.messages.tracking.counts().keys, 1);
     kit.check(&[("select 3", "+OK"), ("set l 1", "+OK"), ("set other 1", "+OK")]);
     assert_eq!(told(&kit, &reader), ">2 $10 invalidate *1 $1 l", "whatever the database");
     kit.line_of(&mut reader, "client tracking off");
-    assert_eq!(kit.node.tracking.counts(), TrackingCounts::default());
+    assert_eq!(kit.node.messages.tracking.counts(), TrackingCounts::default());
     assert!(!kit.node.keyspace.notes_changes());
 }
 
@@ -109,13 +109,13 @@ fn broadcast_by_prefix() {
     }
     kit.line("exec");
     assert_eq!(told(&kit, &reader), ">2 $10 invalidate *2 $3 p:1 $3 p:9");
-    assert_eq!(kit.node.tracking.counts().prefixes, 2);
+    assert_eq!(kit.node.messages.tracking.counts().prefixes, 2);
     kit.line_of(&mut reader, "client tracking on bcast noloop");
     assert_eq!(kit.line_of(&mut reader, "set z 1"), "+OK");
     kit.line("set z 1");
     assert_eq!(told(&kit, &reader), ">2 $10 invalidate *1 $1 z");
     kit.node.session_ended(&mut reader);
-    assert_eq!(kit.node.tracking.counts(), TrackingCounts::default());
+    assert_eq!(kit.node.messages.tracking.counts(), TrackingCounts::default());
     kit.line("set z 1");
     assert!(kit.messages().is_empty());
 }
@@ -134,7 +134,7 @@ fn keys_that_go_by_themselves() {
     kit.line("get k");
     assert_eq!(told(&kit, &reader), ">2 $10 invalidate *1 $1 k", "found by a read");
     kit.line_of(&mut reader, "get l");
-    kit.node.key_went(b"l");
+    kit.node.messages.tracking.key_went(b"l");
     let messages = kit.messages();
     assert_eq!(messages.len(), 2, "{messages:?}");
     kit.line("flushdb");
@@ -178,10 +178,10 @@ fn the_tables_stay_within_their_limit() {
         let reply = kit.line_of(&mut reader, &format!("get k{key}"));
         assert!(reply.ends_with('_'), "the message comes first: {reply}");
         gone += reply.matches("invalidate").count();
-        assert!(kit.node.tracking.counts().keys <= 6);
+        assert!(kit.node.messages.tracking.counts().keys <= 6);
     }
     assert_eq!(gone, 44, "a command makes room for itself");
-    assert_eq!(kit.node.tracking.counts().items, 6);
+    assert_eq!(kit.node.messages.tracking.counts().items, 6);
 }
 
 #[test]
@@ -283,17 +283,17 @@ fn a_lower_limit_counts_from_the_next_command_on() {
     kit.line_of(&mut reader, "client tracking on");
     kit.line_of(&mut reader, "mget k l");
     kit.check(&[("config set tracking-table-max-keys 1", "+OK")]);
-    assert_eq!(kit.node.tracking.counts().keys, 2);
+    assert_eq!(kit.node.messages.tracking.counts().keys, 2);
     kit.check(&[("ping", "+PONG")]);
-    assert_eq!(kit.node.tracking.counts().keys, 1);
+    assert_eq!(kit.node.messages.tracking.counts().keys, 1);
     kit.check(&[("config set tracking-table-max-keys 0", "+OK")]);
     for key in 0..300 {
         kit.line_of(&mut reader, &format!("get k{key}"));
     }
     kit.check(&[("config set tracking-table-max-keys 1", "+OK"), ("ping", "+PONG")]);
-    assert_ne!(kit.node.tracking.counts().keys, 1, "not all of them at one go");
-    (0..3).for_each(|_| kit.node.check_tracking());
-    assert_eq!(kit.node.tracking.counts().keys, 1);
+    assert_ne!(kit.node.messages.tracking.counts().keys, 1, "not all of them at one go");
+    (0..3).for_each(|_| kit.node.messages.tracking.check_tracking());
+    assert_eq!(kit.node.messages.tracking.counts().keys, 1);
 }
 
 #[test]

@@ -359,7 +359,7 @@ impl Driver {
             Output::Persist { token, text, .. } => self.disk.write(token, text.into_bytes()),
             Output::Log { level, line } => crate::log::write(log_level(level), &line),
             Output::Deliver { sharded, is_logged, channel, message } => {
-                node.pubsub().relay(node, sharded, is_logged, &channel, &message)
+                node.messages.pubsub.relay(sharded, is_logged, &channel, &message)
             }
             Output::Sync { from, bytes } => node.ha().take_sync_message(from.to_string(), bytes),
             Output::SettingsNotice => node.access.group_settings.shards().wake(),

@@ -108,7 +108,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
             tools.snapshot(Job::Emptied);
         }
         tools.aof.watch(node);
-        node.check_tracking();
+        node.messages.tracking.check_tracking();
         node.clients.finish_cleanup();
         if memory_cron.run(node, ROUND, is_active || round.is_multiple_of(40)) {
             active_in = round;

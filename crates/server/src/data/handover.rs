@@ -39,8 +39,7 @@ pub fn run(shared: &Arc<Shared>, number: u64, until: MonoMs) -> bool {
             |channel| {
                 let text = "Asking a sentinel for a switchover before shutting down.";
                 crate::log::write(NOTICE, text);
-                node.pubsub().publish(
-                    node,
+                node.messages.pubsub.publish(
                     false,
                     &channel,
                     node.base.run_id.as_bytes(),
@@ -142,6 +141,6 @@ fn ask_to_take_over(shared: &Shared, host: &str, port: u16) -> bool {
 
 /// The channels of the sentinels that can be asked.
 fn sentinels(node: &Node) -> Vec<Vec<u8>> {
-    let all = node.pubsub().channels(Topic::Channel, None);
+    let all = node.messages.pubsub.channels(Topic::Channel, None);
     all.into_iter().filter(|name| name.starts_with(CHANNEL)).collect()
 }

@@ -249,10 +249,10 @@ impl SharedMachine {
         if views.is_empty() {
             // Nobody asks from here: every subscriber has a mailbox.
             let (channel, payload, mut own) = (channel.as_bytes(), payload.as_bytes(), Vec::new());
-            node.pubsub().publish(node, false, channel, payload, 0, &mut own);
+            node.messages.pubsub.publish(false, channel, payload, 0, &mut own);
             return;
         }
-        node.pubsub().publish_each(node, channel.as_bytes(), &|client| {
+        node.messages.pubsub.publish_each(channel.as_bytes(), &|client| {
             let named = {
                 let names = client.names.lock().unwrap_or_else(PoisonError::into_inner);
                 names.named_view.clone()

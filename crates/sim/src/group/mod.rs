@@ -218,8 +218,7 @@ pub fn ask_to_lead(world: &mut World, node: HostId, sentinel: HostId) {
         world.note(format!("node{node} asks sentinel{sentinel} for a switchover"));
         let channel = format!("{}{}", sentinel::REQUEST_CHANNEL, status.myid);
         world.node(node, |node| {
-            node.pubsub().publish(
-                node,
+            node.messages.pubsub.publish(
                 false,
                 channel.as_bytes(),
                 node.base.run_id.as_bytes(),

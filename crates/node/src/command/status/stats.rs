@@ -17,7 +17,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     } else {
         Default::default()
     };
-    let listened = |topic| node.pubsub.count(topic) as u64;
+    let listened = |topic| node.messages.pubsub.count(topic) as u64;
     let keyspace = src.walk.stats;
     out.integers(&[
         ("total_connections_received", stats.connections.load(Relaxed)),
@@ -69,7 +69,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     out.add("migrate_cached_sockets", node.migrations.connections.load(Relaxed));
     out.add("slave_expires_tracked_keys", src.walk.own_times);
     out.integers(&node.memory.defrag.fields(src.now.mono_us));
-    let tracking = node.tracking.counts();
+    let tracking = node.messages.tracking.counts();
     let commands_usec = stats.commands_usec();
     let (cycles, cycle_usec) = (rates.mean(5), rates.mean(6));
     out.integers(&[

@@ -7,12 +7,6 @@ use replay::{Client, Host, RouterMarks};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-impl<'a> From<replay::Message<'a>> for Event<'a> {
-    fn from(replay::Message { shard, channel, message }: replay::Message<'a>) -> Self {
-        Event { shard, channel, message }
-    }
-}
-
 impl Host for Node {
     fn log(&self) -> &replication::Log {
         &self.log
@@ -79,8 +73,8 @@ impl Host for Node {
 
     fn deliver(&self, position: u64, message: replay::Message<'_>) {
         let audience = Audience::Numbered(position);
-        let table = if self.shard_group.is_on() { &self.feeds } else { &self.pubsub };
-        table.publish_to(self, audience, &message.into(), 0, &mut Vec::new());
+        let table = if self.shard_group.is_on() { &self.feeds } else { &self.messages.pubsub };
+        table.publish_to(audience, &message.into(), 0, &mut Vec::new());
     }
 
     fn push(&self, client: &dyn Client, bytes: Vec<u8>) {
