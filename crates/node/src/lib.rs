@@ -84,6 +84,7 @@ pub use messages::Messages;
 pub use messages::pubsub::{PubSub, Topic};
 pub use messages::tracking::{Tracking, TrackingCounts};
 pub use node::Node;
+pub use routed::Routed;
 pub use slots::cluster::{BUS_OFFSET, ClusterSide, bus_port, cluster_options};
 pub use slots::export::{Export, Exports};
 pub use slots::move_status::{SlotMove, SlotMoves};

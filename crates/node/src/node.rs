@@ -5,7 +5,7 @@ use crate::clients::Clients;
 use crate::exec::block::Blocking;
 use crate::exec::registry::registry;
 use crate::exec::sentinel_mode::SentinelMode;
-use crate::messages::pubsub::PubSub;
+use crate::routed::Routed;
 use crate::{Base, DataHost, Memory, MemoryLimit, Messages, NodeOptions, Storage, lock};
 
 use config::Config;
@@ -32,11 +32,8 @@ pub struct Node {
     pub clients: Arc<Clients>,
     /// Subscriptions and tracked keys.
     pub messages: Arc<Messages>,
-    /// The subscriptions of `ROUTER EVENTS`.
-    pub(crate) router_events: PubSub,
-    /// Who follows this shard's ring; see [`crate::routed::feed::Feed`].
-    pub(crate) feeds: PubSub,
-    pub(crate) replay: crate::exec::replay::Replay,
+    /// What is kept for routers.
+    pub routed: Arc<Routed>,
 
     /// Blocked connections.
     pub(crate) blocking: Blocking,
@@ -44,10 +41,8 @@ pub struct Node {
     /// Slots that others copy from here.
     pub(crate) exports: crate::Exports,
     pub(crate) moves: crate::SlotMoves,
-    pub(crate) watches: crate::routed::watches::Watches,
     pub(crate) shard_group: crate::slots::shard_group::ShardGroup,
     pub(crate) scripts: crate::Scripts,
-    pub(crate) prefix_flushes: crate::exec::databases::PrefixFlushes,
     pub(crate) queue_watch: crate::command::queue_watch::QueueWatch,
     pub(crate) cluster: crate::ClusterSide,
     /// The limits on memory, and what gives way to them.
@@ -71,8 +66,6 @@ macro_rules! parts {
 
 parts! {
 
-    /// Routers' sessions and recent messages.
-    replay: crate::exec::replay::Replay,
     /// What it knows of a group with shards.
     shard_group: crate::slots::shard_group::ShardGroup,
     /// Keys on their way to other servers.
@@ -95,6 +88,7 @@ impl Node {
         let memory = Memory::new(&base, &storage, &clients);
         let access = Access::new(&base, &clients, data_host.is_some());
         let messages = Messages::new(&base, &clients, &access);
+        let routed = Routed::new(&base, &access);
         Node {
             keyspace: Arc::clone(&base.keyspace),
             log: Arc::clone(&base.log),
@@ -103,17 +97,13 @@ impl Node {
             storage,
             clients,
             messages,
-            router_events: PubSub::new(&base, &access),
-            feeds: PubSub::new(&base, &access),
-            replay: Default::default(),
+            routed,
             blocking: Blocking::default(),
             migrations: crate::Migrations::default(),
             exports: crate::Exports::default(),
             moves: crate::SlotMoves::default(),
-            watches: crate::routed::watches::Watches::default(),
             shard_group: crate::ShardGroup::default(),
             scripts: crate::Scripts::default(),
-            prefix_flushes: Default::default(),
             queue_watch: crate::command::queue_watch::QueueWatch::new(config.cluster_enabled),
             cluster: crate::ClusterSide::default(),
             memory,

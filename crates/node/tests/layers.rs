@@ -12,7 +12,6 @@ const TYPES_OF_FLOWS: [&str; 4] = ["Node", "NodeCtx", "Session", "Worker"];
 
 /// Files of parts that still break the rules. This list may only shrink.
 const EXCEPTIONS: &[&str] = &[
-    "messages/tracking.rs",
     "slots/cluster.rs",
     "slots/export.rs",
     "slots/move_status.rs",

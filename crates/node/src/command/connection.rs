@@ -216,7 +216,7 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             name = Some(valid_name(args.at(at + 1))?);
             at += 2;
         } else if args.is(at, "router") {
-            cx.node.greet_router(&cx.session.info)?;
+            cx.node.routed.greet_router(&cx.session.info)?;
             crate::exec::replay::counts::note_arrival(cx.node, cx.session);
             // See `topology::ROUTER_HELLO`.
             at += 1 + usize::from(more >= 1 && args.is(at + 1, "router"));

@@ -107,7 +107,7 @@ const SUBCOMMANDS: &[Sub] = &[
     #[cfg(debug_assertions)]
     ("replay-without", Arity::Exactly(3), |cx, args| {
         let flaw = String::from_utf8_lossy(args.at(2)).parse();
-        cx.node.replay.set_flaw(flaw.map_err(|_| CommandError::SYNTAX)?);
+        cx.node.routed.replay.set_flaw(flaw.map_err(|_| CommandError::SYNTAX)?);
         ok(cx)
     }),
     ("replybuffer", Arity::Exactly(4), reply_buffer),

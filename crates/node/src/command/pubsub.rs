@@ -79,7 +79,7 @@ fn subscribe(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Result 
             && topic != Topic::Shard
             && keyspace::KeyEvent::may_match(name, topic == Topic::Pattern)
         {
-            cx.node.replay.expect_events(&*cx.session.info);
+            cx.node.routed.replay.expect_events(&*cx.session.info);
         }
         if cx.session.add_topic(topic, name) {
             cx.node.messages.pubsub.subscribe(topic, name, &cx.session.info);
@@ -281,7 +281,8 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     // A shorter message takes about as much as each subscription has already.
     if !shard && args.encoded_len() >= 512 {
         cx.reply.quota().take_with(|| {
-            args.encoded_len() * (node.messages.pubsub.copies(channel) + node.feeds.copies(channel))
+            args.encoded_len()
+                * (node.messages.pubsub.copies(channel) + node.routed.feeds.copies(channel))
         })?;
     }
     if cx.in_exec || cx.session.routed.numbering.is_some() {
@@ -300,7 +301,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let is_fed = audience == Audience::Unnumbered && node.shard_group.is_on();
     if is_fed {
         receivers = node.messages.pubsub.receivers(audience, &event)
-            + node.feeds.receivers(Audience::All, &event);
+            + node.routed.feeds.receivers(Audience::All, &event);
         cx.worker.record.push_numbered(|out| {
             ::replay::Message { shard, channel, message }.encode_for_shard(out)
         });

@@ -291,7 +291,8 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         &cx.session.info,
         cx.session.handshake.takes_module_types,
         args,
-    )? & cx.node.admit_to_flushes(cx.session, args);
+    )? & (cx.session.handshake.takes_prefix_flush
+        || cx.node.routed.admit_to_flushes(&cx.session.info, args));
     let args = if may_continue { *args } else { full_sync.as_args() };
     let pending_output = !cx.reply.is_empty();
     let info = std::sync::Arc::clone(&cx.session.info);
@@ -310,7 +311,7 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     };
     let after = feed(cx, input);
     if cx.session.handshake.lacks_table && cx.reply.bytes().starts_with(b"+CONTINUE") {
-        cx.node.replay.send_table(cx.node);
+        cx.node.routed.replay.send_table(cx.node);
         cx.node.send_scripts();
     }
     after

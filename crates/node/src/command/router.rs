@@ -10,8 +10,8 @@ use crate::exec::LOADING;
 use crate::exec::connection::HoldReason;
 use crate::exec::replay::watch::Watched;
 use crate::exec::replay::{any_stripe, feed, write_place};
-use crate::failover::redirect::NOT_MASTER;
 use crate::messages::pubsub::Event;
+use crate::routed::NOT_MASTER;
 use crate::routed::feed::Feed;
 use crate::{Mode, Next, Node, Session, Worker};
 use commands::CommandError;
@@ -152,7 +152,7 @@ impl<'a> Call<'a> {
     fn batch(self, first: u64, answered: u64) -> Result {
         let numbering = self.session.routed.numbering.as_mut().filter(|_| answered < first);
         numbering.ok_or(CommandError::SYNTAX)?.begin_batch(
-            &self.node.replay,
+            &self.node.routed.replay,
             self.node,
             first,
             answered,
@@ -169,7 +169,7 @@ impl<'a> Call<'a> {
         let run = run_name(node);
         let earlier = earlier.and_then(|name| stdx::parse_u64(name.strip_prefix(run.as_bytes())?));
         let shard = node.cluster.is_on().then(|| node.drive_cluster(|bus, _| bus.my_shard()));
-        let dismissal = earlier.and_then(|id| node.replay.dismissal(node, id));
+        let dismissal = earlier.and_then(|id| node.routed.replay.dismissal(node, id));
         let has_clock = node.shard_group.is_on() || !node.cluster.is_on();
         self.reply.array(6 + 3 * usize::from(has_clock));
         self.reply.text(if node.ha.in_sync().is_on() { "sync" } else { "async" });
@@ -189,7 +189,7 @@ impl<'a> Call<'a> {
     /// `USE session attempt`, which has no reply. If the session cannot be used, writes are refused. Session 0 ends the numbering.
     fn attach(&mut self, id: u64, attempt: u64) {
         let Session { info, user, routed, .. } = &mut *self.session;
-        routed.numbering = self.node.replay.attach(&**info, user.name(), id, attempt);
+        routed.numbering = self.node.routed.replay.attach(&**info, user.name(), id, attempt);
     }
 
     /// `ID connection` gives this connection the client ID of an earlier one, and answers whether it could.
@@ -200,11 +200,11 @@ impl<'a> Call<'a> {
         // After the router's first HELLO, a command may be the client's own in a tunnel.
         let is_believed = own.is_vouched_for && own.commands.load(Relaxed) <= 1;
         let origin = Some(run).filter(|run| *run != run_name(node).as_bytes());
-        let claim = (is_believed && !node.replay.has_flaw(Flaw::NoClientId))
+        let claim = (is_believed && !node.routed.replay.has_flaw(Flaw::NoClientId))
             .then(|| node.clients.claim_id(own, id as u64, origin));
         if let Some(Claim::Replaces(old)) = &claim
-            && node.replay.dismissal(node, old.id).is_none()
-            && !node.replay.has_flaw(Flaw::NoFence)
+            && node.routed.replay.dismissal(node, old.id).is_none()
+            && !node.routed.replay.has_flaw(Flaw::NoFence)
         {
             // The router has lost that connection, which would stay subscribed until TCP gives up.
             old.router.interrupt();
@@ -224,7 +224,7 @@ impl<'a> Call<'a> {
 
     /// `INVALIDATE` flushes the caches that depend on this connection through CLIENT TRACKING REDIRECT.
     fn invalidate(self) -> Result {
-        if !self.node.replay.has_flaw(Flaw::NoInvalidation) {
+        if !self.node.routed.replay.has_flaw(Flaw::NoInvalidation) {
             self.node.messages.tracking.invalidate_redirected(&self.session.info);
         }
         self.reply.ok();
@@ -287,7 +287,7 @@ impl<'a> Call<'a> {
     /// The same for a caller that holds a stripe.
     fn if_serving(&mut self, needs: Needs, work: impl FnOnce(&mut Self) -> Result<()>) -> Result {
         let node = self.node;
-        if node.turns_routers_away() {
+        if node.routed.turns_routers_away() {
             return Err(CommandError::new(NOT_MASTER));
         }
         if node.storage.persistence.is_loading() {
@@ -318,7 +318,7 @@ impl<'a> Call<'a> {
             let (node, id) = (call.node, replay::Host::new_id(call.node));
             let limit = call.worker.settings.config.replay_max_sessions as usize;
             let user = call.session.user.name();
-            node.replay.open(node, id, user, keep_ms, limit).map_err(CommandError::new)?;
+            node.routed.replay.open(node, id, user, keep_ms, limit).map_err(CommandError::new)?;
             call.attach(id, 0);
             call.reply.integer(id as i64);
             Ok(())
@@ -330,8 +330,11 @@ impl<'a> Call<'a> {
         self.while_serving(Needs::Writes, |call| {
             let (node, user) = (call.node, call.session.user.name());
             let from = Resumed { id, attempt, answered };
-            let position =
-                node.replay.resume(node, user, from, call.reply).map_err(CommandError::new)?;
+            let position = node
+                .routed
+                .replay
+                .resume(node, user, from, call.reply)
+                .map_err(CommandError::new)?;
             call.session.last_write = position;
             // The effects may not be in this node's AOF yet.
             call.worker.needs.write = call.worker.needs.write.max(position.file_position());
@@ -381,7 +384,7 @@ impl<'a> Call<'a> {
             marks.set_subscriber(false);
             return Err(NOT_SYNC);
         }
-        let needs = if self.node.replay.has_ring() { Needs::Reads } else { Needs::Log };
+        let needs = if self.node.routed.replay.has_ring() { Needs::Reads } else { Needs::Log };
         self.while_serving(needs, |call| {
             let node = call.node;
             let encode = |message: replay::Message<'_>, time| {
@@ -396,7 +399,7 @@ impl<'a> Call<'a> {
                 }
                 frames.into_bytes()
             };
-            let place = node.replay.listen(
+            let place = node.routed.replay.listen(
                 node,
                 call.session.info.clone(),
                 start,
@@ -416,7 +419,7 @@ impl<'a> Call<'a> {
     fn plain(mut self) -> Result {
         self.session.routed.is_plain = true;
         self.attach(0, 0);
-        self.node.replay.stop_listening(&*self.session.info);
+        self.node.routed.replay.stop_listening(&*self.session.info);
         crate::command::pubsub::take_pushes(self.node, self.session);
         if !self.session.pushes.is_empty() {
             self.node.wait_as_push(self.worker);

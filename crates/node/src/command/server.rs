@@ -7,7 +7,6 @@ use commands::{AclCategories, Command, CommandError, CommandSpec, Flags, Group};
 use config::{Config, SetError, SetRules, Text};
 use replication::Position;
 use resp::Args;
-use std::sync::atomic::Ordering;
 
 type Result = std::result::Result<After, CommandError>;
 
@@ -445,8 +444,7 @@ impl Node {
     pub fn session_ended(&self, session: &mut Session) {
         super::transactions::end(self, session);
         super::pubsub::unsubscribe_all(self, session);
-        crate::command::router::databases::forget_events(self, session);
-        crate::exec::replay::forget_feed(self, session);
+
         session.stop_tracking(&self.messages.tracking);
         self.stop_monitor(session);
         if let State::Blocked(waiting) = session.enter(State::Ready)
@@ -454,12 +452,7 @@ impl Node {
         {
             self.forget_wait(&blocked);
         }
-        if session.info.is_router.load(Ordering::Relaxed) {
-            self.replay.note_closed(&*session.info);
-        }
-        if std::mem::take(&mut session.routed.counts_for_router) {
-            self.replay.routers.leave(session.info.router_id);
-        }
+        self.routed.close(&session.info, &mut session.routed);
         self.clients.forget_older(&session.info);
         self.clients.remove(session.id());
         self.memory.count_client(&session.info, 0);

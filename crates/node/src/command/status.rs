@@ -317,7 +317,7 @@ fn replication(src: &Source<'_>, out: &mut Fields) {
     let own = config.announce_view.addresses();
     *out = node.ha().info(src.now.mono(), view.as_deref());
     node.group_settings_info(out);
-    node.replay.info(out);
+    node.routed.replay.info(out);
     node.storage.backup_info(out);
     if !own.is_empty() {
         // Sentinels of our kind read it; others read past it.

@@ -94,7 +94,7 @@ pub(crate) fn add_watches<'a>(
 ) -> std::result::Result<Arc<WatchFlag>, CommandError> {
     let slot = session.info.databases.pinned().and_then(keyspace::Database::slot);
     let has_claim = session.watch.as_ref().is_some_and(|watch| watch.claim.is_some());
-    let begin = |slot| node.watches.begin(slot, worker.now.mono());
+    let begin = |slot| node.routed.watches.begin(slot, worker.now.mono());
     let claim = slot.filter(|_| !has_claim).map(begin).transpose()?;
     let watch = session.watch.get_or_insert_with(Watch::default);
     watch.claim = claim.or(watch.claim.take());

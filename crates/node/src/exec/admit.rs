@@ -58,7 +58,7 @@ impl Node {
             && spec.name == "cluster|setslot"
             && session.multi.is_none();
         if self.waits_for_slots(worker, session, command, args)
-            || (begins_move && self.watches.delay_setslot(args, worker.now.mono()))
+            || (begins_move && self.routed.watches.delay_setslot(args, worker.now.mono()))
         {
             return Admission::Held(HoldReason::SlotMigration);
         }
@@ -67,7 +67,7 @@ impl Node {
         }
         let replica = self.ha.is_replica();
         let flags = self.judged_flags(worker, session, command, args);
-        if let Some(error) = self.refuse_router(&session.info, flags) {
+        if let Some(error) = self.routed.refuse_router(&session.info, flags) {
             return Admission::Refuse(error);
         }
         if let Some(error) = session.routed.refusal(flags) {
@@ -222,7 +222,7 @@ impl Node {
                 return admission;
             }
             let may_lack_clients =
-                replica || self.ha.role().is_paused() || self.replay.routers.may_hold();
+                replica || self.ha.role().is_paused() || self.routed.replay.routers.may_hold();
             if (may_lack_clients || !self.ha.sync_allows_reads())
                 && let Some(admission) = counts::admit(self, worker, session, command, args)
             {

@@ -11,7 +11,7 @@ mod reach;
 mod script;
 mod walk;
 
-pub(crate) use flush::{PrefixFlushes, run as run_flush};
+pub(crate) use flush::run as run_flush;
 pub(crate) use reach::{check_names, is_astray, permitted_pinned, shown_pinned};
 pub(crate) use script::{refuse_in_script, strip_reply};
 pub(crate) use walk::{confinement, run as run_confined, sweep, walked_slot};

@@ -38,7 +38,7 @@ impl Node {
         keys.changes.modified.retain(|key| is_own(key));
         bump(&worker.stats.dirty, dirty + keys.changes.implied.len() as u64);
         let logs_events =
-            !keys.changes.events.is_empty() && !caller.is_replay() && self.logs_events();
+            !keys.changes.events.is_empty() && !caller.is_replay() && self.routed.logs_events();
         if self.records_for(caller) {
             let alone = alone && !logs_events;
             // Keys whose time has come go everywhere, whatever a script says of its own effects.

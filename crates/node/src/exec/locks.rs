@@ -68,7 +68,7 @@ impl Node {
     pub(super) fn mask_of_message(&self, command: &CommandEntry, args: &Args<'_>) -> StripeMask {
         let needs_stripe = match command.spec.group {
             Group::Pubsub => {
-                self.replay.is_in_use() && crate::exec::replay::may_write(command, args)
+                self.routed.replay.is_in_use() && crate::exec::replay::may_write(command, args)
             }
             Group::Scripting => {
                 matches!(command.spec.name, "script|load" | "script|flush")

@@ -75,12 +75,6 @@ impl Node {
         }
     }
 
-    /// Whether routers' subscribers get this master's events from the log, so that they can resume on a successor.
-    #[inline]
-    pub(crate) fn logs_events(&self) -> bool {
-        self.replay.logs_events() && self.log.wants_stream()
-    }
-
     /// Publishes the events of keys that changed. Messages for the connection `own` go to `own_out`.
     ///
     /// `is_logged`: they went to [`Node::log_events`] too. An event that `is_move` only says that a key has come from another node
@@ -95,7 +89,7 @@ impl Node {
         own_out: &mut Vec<u8>,
     ) {
         // A subscriber that is still on a former master gets these events from the successor.
-        let is_numbered = is_logged || (self.replay.has_ring() && self.ha.is_replica());
+        let is_numbered = is_logged || (self.routed.replay.has_ring() && self.ha.is_replica());
         let audience = if is_numbered && !self.cluster.is_on() {
             Audience::Unnumbered
         } else {
@@ -108,12 +102,12 @@ impl Node {
                     self.messages.pubsub.publish_to(audience, &event, own, own_out);
                 });
             }
-            if self.router_events.has_listeners()
+            if self.routed.events.has_listeners()
                 && let Some(name) = self.routed_name(event, is_move(event))
             {
                 messages(notify, event, name, |channel, message| {
                     let event = Event { shard: false, channel, message };
-                    self.router_events.publish_to(Audience::Routed, &event, 0, own_out);
+                    self.routed.events.publish_to(Audience::Routed, &event, 0, own_out);
                 });
             }
         }

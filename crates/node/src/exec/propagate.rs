@@ -318,7 +318,7 @@ impl Node {
         if self.is_foreign(key) {
             return self.log_as_copies(key_hash_slot(key), || self.record_removal(key, &[], push));
         }
-        let is_logged = !events.is_empty() && self.logs_events();
+        let is_logged = !events.is_empty() && self.routed.logs_events();
         self.record_removal(key, if is_logged { events } else { &[] }, push);
         self.messages.tracking.key_went(key);
         let notify = self.base.settings.load().notify;
@@ -336,7 +336,7 @@ impl Node {
                 true => self.log.append(&AppendRecord::new(&parts)),
                 false => {
                     let messages = record.messages.iter().map(|place| &record.bytes[place.clone()]);
-                    self.replay.append(self, &parts, &mut record.replies, messages)
+                    self.routed.replay.append(self, &parts, &mut record.replies, messages)
                 }
             };
             let gate = self.ha.in_sync();
@@ -363,9 +363,12 @@ impl Node {
             if let Some(commands) = args.encoded().filter(|_| record.messages.is_empty()) {
                 let part = Part { targets, ..Part::new(db as u32, commands, 1) };
                 let position = match is_for_routers {
-                    true => {
-                        self.replay.append(self, &[part], &mut record.replies, std::iter::empty())
-                    }
+                    true => self.routed.replay.append(
+                        self,
+                        &[part],
+                        &mut record.replies,
+                        std::iter::empty(),
+                    ),
                     false => self.append_part(worker.index, part),
                 };
                 record.replies.clear();
@@ -379,7 +382,7 @@ impl Node {
         let position = match &parts_of(&record.parts, &record.bytes)[..] {
             parts if is_for_routers => {
                 let messages = record.messages.iter().map(|place| &record.bytes[place.clone()]);
-                self.replay.append(self, parts, &mut record.replies, messages)
+                self.routed.replay.append(self, parts, &mut record.replies, messages)
             }
             // Nearly always.
             [one] => self.append_part(worker.index, *one),

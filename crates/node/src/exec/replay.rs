@@ -13,7 +13,7 @@ pub(crate) use ::replay::{
     Arrivals, MULTI, Numbering, Slip, TABLE_CAPA, is_record, plain_write, wrap,
 };
 
-pub(crate) use feed::{check_permission as check_subscription, forget as forget_feed};
+pub(crate) use feed::check_permission as check_subscription;
 pub(crate) use watch::mark as mark_watched;
 
 use crate::access::sentinels::HELLO_CHANNEL;
@@ -62,7 +62,9 @@ pub(crate) fn conclude(
         || !worker.record.is_empty()
         || worker.stats.dirty.load(Relaxed) != dirty
         || (!node.records() && reply.is_some_and(|reply| !is_refusal(reply)));
-    let Some(reply) = reply.filter(|_| has_effect) else { return node.replay.cancel(permit) };
+    let Some(reply) = reply.filter(|_| has_effect) else {
+        return node.routed.replay.cancel(permit);
+    };
     let fits = |bytes| node.memory.has_memory_for(bytes);
     let limit = worker.settings.config.replay_max_bytes as usize;
     permit.store(numbering, reply, limit, fits, &mut worker.record.replies);
@@ -71,8 +73,8 @@ pub(crate) fn conclude(
 /// Whether a message that this node logs, or gets from its master, passes through the ring if there is one.
 #[inline]
 pub(crate) fn is_numbered_message(node: &Node, channel: &[u8]) -> bool {
-    (node.ha.in_sync().is_on() || node.replay.has_ring())
-        && (!node.cluster.is_on() || (node.replay.has_ring() && node.cluster.has_slots()))
+    (node.ha.in_sync().is_on() || node.routed.replay.has_ring())
+        && (!node.cluster.is_on() || (node.routed.replay.has_ring() && node.cluster.has_slots()))
         && channel != HELLO_CHANNEL
 }
 
@@ -81,7 +83,7 @@ pub(crate) fn tell_position(node: &Node, worker: &mut Worker, session: &mut Sess
     if !session.info.router.is_listening() {
         return;
     }
-    let position = node.replay.ring_position();
+    let position = node.routed.replay.ring_position();
     // In this order, a position that is never committed never leaves.
     node.wait_as_push(worker);
     if node.ha.in_sync().is_serving() && session.info.router.is_listening() {

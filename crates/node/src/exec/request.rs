@@ -95,7 +95,7 @@ impl Request {
             return Err(Stop::Aborted);
         }
         let is_write = || any_command(command, args, queue, |it, args| replay::may_write(it, args));
-        let permit = session.routed.permit(&node.replay, is_write).map_err(Stop::Refuse)?;
+        let permit = session.routed.permit(&node.routed.replay, is_write).map_err(Stop::Refuse)?;
         Ok(Request::new(worker, reply, permit))
     }
 
@@ -114,7 +114,7 @@ impl Request {
         }
         let slip = blocked.slip.filter(|_| replay::may_write(command, args));
         let permit = slip
-            .map(|slip| node.replay.permit_slip(slip))
+            .map(|slip| node.routed.replay.permit_slip(slip))
             .transpose()
             .map_err(CommandError::new)?;
         Ok(Request::new(worker, reply, permit))

@@ -90,11 +90,9 @@ impl Node {
     ) -> Option<Admission> {
         if !command.spec.flags.intersects(Flags::WRITE | Flags::READONLY)
             && is_about_shared_state(session, command)
-            && self.turns_routers_away()
+            && self.routed.turns_routers_away()
         {
-            return Some(Admission::Refuse(CommandError::new(
-                crate::failover::redirect::NOT_MASTER,
-            )));
+            return Some(Admission::Refuse(CommandError::new(crate::routed::NOT_MASTER)));
         }
         let (access, is_paused) = (self.ha.access(), self.ha.role().is_paused());
         if (access == Access::Serve && !is_paused)

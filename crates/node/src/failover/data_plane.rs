@@ -116,7 +116,7 @@ impl DataPlane for Node {
             Change::LogGrew => _ = self.storage.wake_streams(usize::MAX),
             Change::BacklogNeeded => drop(self.base.keep_log()),
             // A request without a record here may have run in the history that was lost.
-            Change::HistoryLost => self.replay.forget(self),
+            Change::HistoryLost => self.routed.replay.forget(self),
             Change::Stalled(until) => self.access.group_settings.note_stall(until),
         }
     }
@@ -204,7 +204,7 @@ impl DataPlane for Node {
 impl Node {
     /// The data set is being replaced: tracked keys are invalid, and so are routers' sessions. The stripes are held.
     pub fn data_set_emptied(&self) {
-        self.replay.forget(self);
+        self.routed.replay.forget(self);
         self.messages.tracking.all_keys_changed(&mut Own { id: 0, after: &mut Vec::new() });
     }
 }

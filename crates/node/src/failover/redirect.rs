@@ -10,21 +10,11 @@
 use crate::Node;
 use crate::clients::info::ClientInfo;
 use crate::exec::block::{Blocked, WaitFor};
+use crate::routed::NOT_MASTER;
 use commands::{CommandError, Flags};
-use role::Writes;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Routers compare the whole text, to tell it from a script's own error.
-pub(crate) const NOT_MASTER: &str =
-    "NOTMASTER This node is not serving as a master. The command was not executed.";
-
 impl Node {
-    /// `HELLO 2 ROUTER`, which needs neither a login nor a permission.
-    pub(crate) fn greet_router(&self, client: &ClientInfo) -> Result<(), CommandError> {
-        client.is_router.store(true, Relaxed);
-        if self.turns_routers_away() { Err(CommandError::new(NOT_MASTER)) } else { Ok(()) }
-    }
-
     /// `HELLO 2 EXPECT id,id`: whether this node has one of these run IDs, node IDs or cluster node IDs. A router asks before it sends
     /// a client's password, so it needs no login and reveals no ID.
     pub fn confirm_identity(&self, ids: &[u8]) -> Result<(), CommandError> {
@@ -37,20 +27,6 @@ impl Node {
             true => Ok(()),
             false => Err(CommandError::new("WRONGNODE This node has none of the expected IDs.")),
         }
-    }
-
-    pub(crate) fn turns_routers_away(&self) -> bool {
-        self.ha.is_replica() || matches!(self.ha.role().writes(), Writes::Refuse(_))
-    }
-
-    /// The error for a router's command that belongs on the master.
-    #[inline]
-    pub(crate) fn refuse_router(&self, client: &ClientInfo, flags: Flags) -> Option<CommandError> {
-        let needs_master = Flags::WRITE | Flags::READONLY | Flags::MAY_REPLICATE | Flags::BLOCKING;
-        (client.is_router.load(Relaxed)
-            && flags.intersects(needs_master)
-            && self.turns_routers_away())
-        .then(|| CommandError::new(NOT_MASTER))
     }
 
     /// Whether the blocked client is a router.

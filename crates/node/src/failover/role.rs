@@ -38,12 +38,11 @@ impl Node {
 
     /// Whom this replica expects on a new connection to its master. Called without locks.
     pub fn expected_master(&self) -> ExpectedMaster {
-        self.replay.note_following();
+        self.routed.replay.note_following();
         self.scripts.mark_unlogged();
-        self.ha
-            .repl()
-            .link()
-            .set_extra_capa(self.replay.lacks_table().then_some(crate::exec::replay::TABLE_CAPA));
+        self.ha.repl().link().set_extra_capa(
+            self.routed.replay.lacks_table().then_some(crate::exec::replay::TABLE_CAPA),
+        );
         self.ha().expected_master()
     }
 

@@ -63,7 +63,7 @@ impl Node {
             self.messages.tracking.flush_caches();
         }
         if !new.replica && (0..SLOTS).any(|slot| old.is_mine(slot) != new.is_mine(slot)) {
-            self.replay.routers.renew_wait(self.base.now().mono());
+            self.routed.replay.routers.renew_wait(self.base.now().mono());
             let was_away = |slot| !old.is_of_shard(slot) && old.place(slot).is_some();
             let gained = (0..SLOTS).filter(|&slot| was_away(slot) && new.is_mine(slot));
             self.log.mark_gained(&SlotSet::from_iter(gained).ranges());

@@ -316,7 +316,7 @@ impl StreamApplier {
             worker.verbatim.reserve(consumed + self.exec_bytes);
             worker.verbatim.extend_from_slice(bytes);
             let place = worker.verbatim.len() - consumed..worker.verbatim.len();
-            if worker.applied.for_routers.note(&node.replay, &args, place.clone()) {
+            if worker.applied.for_routers.note(&node.routed.replay, &args, place.clone()) {
                 return Next::Continue;
             }
             if let Some(image) = settings::image_in(&args) {
@@ -331,7 +331,7 @@ impl StreamApplier {
             }
             if let Some(record) = ::replay::Roster::record_in(&args) {
                 if node.log.tenure() == self.tenure {
-                    node.replay.routers.apply(Some(::replay::Roster::decode(record)));
+                    node.routed.replay.routers.apply(Some(::replay::Roster::decode(record)));
                 }
                 return Next::Continue;
             }
@@ -540,7 +540,7 @@ impl Node {
             self.ha.repl().link().excluding_promotion(|| {
                 if worker.applied.is_compound && self.log.tenure() == worker.tenure {
                     self.log.discard_history();
-                    self.replay.forget(self);
+                    self.routed.replay.forget(self);
                 }
             });
             return;
@@ -552,7 +552,7 @@ impl Node {
         if applied.for_routers.is_empty() {
             append(verbatim);
         } else {
-            self.replay.apply_stream(self, &applied.for_routers, verbatim, *tenure, append);
+            self.routed.replay.apply_stream(self, &applied.for_routers, verbatim, *tenure, append);
         }
         worker.applied.clear();
         empty(&mut worker.verbatim);

@@ -374,8 +374,8 @@ impl<'a> Import<'a> {
             return Err("no place in the ring of messages".into());
         };
         let after = node::replay::Place { ring: ring as u64, position: position as u64 };
-        node.replay().prepare_ring(node);
-        while position > 0 && !node.replay().log_barrier(node, after) {
+        node.routed.replay.prepare_ring(node);
+        while position > 0 && !node.routed.replay.log_barrier(node, after) {
             if begun.elapsed() > REPLICAS {
                 return Err("the target node does not accept writes".into());
             }

@@ -35,7 +35,7 @@ pub enum Wanted {
 
 /// What a file holds that has part of this node's replication stream.
 pub fn stream_of(node: &Node) -> Holds {
-    let has_replies = node.ha.in_sync().is_on() || node.replay().is_in_use();
+    let has_replies = node.ha.in_sync().is_on() || node.routed.replay.is_in_use();
     Holds::Stream { has_users: node.access.group_settings.is_on(), has_replies }
 }
 

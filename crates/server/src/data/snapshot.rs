@@ -498,7 +498,7 @@ fn write_rdb_from<W: Outlet>(
                     node.access.group_settings.for_snapshot().filter(|_| filter.with_settings);
                 let marked = match filter.exclude_replies {
                     true => (take_mark(), None),
-                    false => node.replay().copy_at(take_mark),
+                    false => node.routed.replay.copy_at(take_mark),
                 };
                 scripts = node.copy_of_scripts();
                 marked

@@ -98,12 +98,12 @@ impl LocalNode for Shared {
     }
 
     fn router_id(&self) -> u64 {
-        self.node.router_id()
+        self.node.routed.router_id()
     }
 
     fn note_return(&self) {
         let _counting = os::memory::Counting::begin();
-        self.node.note_router_return(self.node.router_id());
+        self.node.routed.note_router_return(self.node.routed.router_id());
     }
 
     fn note_end(&self) {
@@ -116,7 +116,7 @@ impl LocalNode for Shared {
             let routed = Routed {
                 addr: client.into(),
                 is_believed: true,
-                router_id: self.node.router_id(),
+                router_id: self.node.routed.router_id(),
                 heartbeat: Heartbeat { timeout_ms: u64::MAX, is_default: false },
                 heard_at: None,
                 alias: None,

@@ -51,7 +51,7 @@ impl Cluster {
         let start_shard = |number| {
             node.call_cluster(|machine, now| machine.start_shard(now, new_shard(number)))?;
             // Its routers' sessions belong to the shard that it has left.
-            node.replay().forget(node);
+            node.routed.replay.forget(node);
             Ok::<_, String>(())
         };
         match action {
@@ -95,7 +95,7 @@ fn obey(node: &Node, order: &Order) -> Result<(), String> {
         }
         Order::AcceptLoss => Ok(node.ha().accept_loss()?),
         Order::Adopt(slots) => {
-            node.replay().prepare_ring(node);
+            node.routed.replay.prepare_ring(node);
             node.call_cluster(|machine, now| machine.take_free_slots(now, slots))
         }
     }

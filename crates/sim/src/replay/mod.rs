@@ -44,7 +44,7 @@ impl Site {
         if let Some(flaw) = flaw {
             world.every(10, move |world| {
                 for node in world.nodes() {
-                    world.node(node, |node| node.replay().set_flaw(flaw));
+                    world.node(node, |node| node.routed.replay.set_flaw(flaw));
                 }
             });
         }

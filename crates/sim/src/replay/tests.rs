@@ -197,7 +197,7 @@ fn a_member_without_the_table_closes_clients_and_repeats_nothing() {
         site.wait_whole();
         let master = site.master();
         for node in site.world.nodes().into_iter().filter(|node| *node != master) {
-            site.world.node(node, |node| node.replay().forget(node));
+            site.world.node(node, |node| node.routed.replay.forget(node));
         }
         site.crash();
         site.may_lose_table = true;

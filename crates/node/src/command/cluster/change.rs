@@ -244,7 +244,7 @@ pub fn setslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         _ => {}
     }
     if !matches!(to, SetSlot::Migrating(_)) {
-        cx.node.watches.keep(slot);
+        cx.node.routed.watches.keep(slot);
     }
     let keys = match to {
         SetSlot::Node(_) => cx.node.keys_in_slot(cx.keys, slot),

@@ -241,7 +241,7 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         if !cx.node.ha.in_sync().is_serving() {
             return Err(crate::exec::NOT_APPOINTED);
         }
-        crate::exec::replay::write_place(cx.reply, cx.node.replay.announce_place(cx.node));
+        crate::exec::replay::write_place(cx.reply, cx.node.routed.replay.announce_place(cx.node));
         return Ok(After::Done);
     }
     if args.len() == 4 && args.is(2, "scripts") {
@@ -251,7 +251,7 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if args.len() == 4 && args.is(2, "routers") {
         let (node, now) = (cx.node, cx.worker.now.mono());
         node.expect_routers(None);
-        cx.reply.bulk(&node.replay.routers.roster(node.router_id(), now).encode());
+        cx.reply.bulk(&node.routed.replay.routers.roster(node.routed.router_id(), now).encode());
         return Ok(After::Done);
     }
     let failed = args.len() == 5 && args.is(4, "failed");
@@ -303,7 +303,7 @@ fn hold(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: &NodeId, slots: &SlotSet) 
         return Err(CommandError::new("TRYAGAIN the source node does not accept writes"));
     }
     check_export(cx.node, target, slots)?;
-    if cx.node.watches.delay(slots, cx.worker.now.mono()) {
+    if cx.node.routed.watches.delay(slots, cx.worker.now.mono()) {
         return Err(CommandError::new("TRYAGAIN transactions in these slots are about to end"));
     }
     let held = cx.node.call_cluster(|machine, now| machine.hold_slots(now, id, slots, target));

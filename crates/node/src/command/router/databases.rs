@@ -91,25 +91,18 @@ fn events(node: &Node, session: &mut Session, args: &Args<'_>) -> Result<()> {
     if args.is(0, "subscribe") || args.is(0, "psubscribe") {
         crate::exec::replay::check_subscription(node, session, args)?;
         if session.routed.events.insert((topic, name.to_vec())) {
-            node.router_events.subscribe(topic, name, &session.info);
+            node.routed.events.subscribe(topic, name, &session.info);
             session.topic_bytes += bytes;
         }
     } else if !args.is(0, "unsubscribe") && !args.is(0, "punsubscribe") {
         return Err(CommandError::SYNTAX);
     } else if session.routed.events.remove(&(topic, name.to_vec())) {
-        node.router_events.unsubscribe(topic, name, session.id());
+        node.routed.events.unsubscribe(topic, name, session.id());
         session.topic_bytes -= bytes;
     }
     session.info.databases.set_listening(session.routed.listens());
     session.publish_state();
     Ok(())
-}
-
-/// The connection has ended.
-pub(crate) fn forget_events(node: &Node, session: &mut Session) {
-    for (topic, name) in std::mem::take(&mut session.routed.events) {
-        node.router_events.unsubscribe(topic, &name, session.id());
-    }
 }
 
 /// `LAYOUT SPREAD|PINNED` claims a layout of database 0 for as long as the connection lasts. It answers this node's spread keys, its

@@ -15,7 +15,7 @@ use commands::{CommandError, CommandResult, Ctx, DataFn, Effect};
 use keyspace::{Database, ExpireRule, SLOTS};
 use resp::{Args, NoMemory, OwnedArgs};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Keys in each UNLINK that stands for a FLUSHDB in the log.
 const UNLINK_KEYS: usize = 1000;
@@ -23,25 +23,6 @@ const UNLINK_KEYS: usize = 1000;
 const FLUSHED_KEYS: usize = 10_000;
 /// What a copy of a name takes besides its bytes.
 const NAME_BYTES: usize = 16;
-
-/// An offset up to which the log may have `FLUSHDB PREFIX`. It is `u64::MAX` from a flush until a reader asks, because the flush does
-/// not know where its record will end.
-#[derive(Default)]
-pub(crate) struct PrefixFlushes(AtomicU64);
-
-impl Node {
-    /// Notes a reader that attaches with this SYNC or PSYNC. False if it must get a full sync.
-    pub(crate) fn admit_to_flushes(&self, session: &Session, args: &Args<'_>) -> bool {
-        if session.handshake.takes_prefix_flush {
-            return true;
-        }
-        session.info.databases.needs_flushed_names.store(true, Relaxed);
-        // Only PSYNC holds all stripes.
-        let Some(next) = args.get(2).and_then(stdx::parse_u64) else { return true };
-        let offset = self.log.offset();
-        next > self.prefix_flushes.0.fetch_min(offset, Relaxed).min(offset)
-    }
-}
 
 /// Runs a FLUSHDB. `flush_all` empties the node's real database. `is_atomic` in a transaction or script.
 #[cold]
@@ -93,7 +74,7 @@ fn pinned(node: &Node, ctx: &mut Ctx<'_, '_>, number: u16) -> CommandResult {
         let slots = database.slot().map_or(0..0, |slot| slot..slot + 1);
         return by_name(ctx, database, slots, usize::MAX).map(|it| it.0);
     }
-    node.prefix_flushes.0.store(u64::MAX, Relaxed);
+    node.routed.note_prefix_flush();
     Ok(flush_pinned(ctx, number))
 }
 

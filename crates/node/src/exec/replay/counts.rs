@@ -3,16 +3,14 @@
 use crate::access::sentinels::HELLO_CHANNEL;
 use crate::exec::connection::HoldReason;
 use crate::exec::{Admission, NOT_APPOINTED};
-use crate::failover::redirect::NOT_MASTER;
-use crate::{CommandRef, Message, Node, Session, Worker};
+use crate::routed::NOT_MASTER;
+use crate::{CommandRef, Node, Session, Worker};
 use commands::CommandError;
 use ha::Access;
-use replay::{Predecessor, Roster};
+use replay::Roster;
 use resp::Args;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::MonoMs;
-
-const WAIT_RAN_OUT: &str = "Not every router has reported its return in time. Counts leave out the clients that are still on their way.";
 
 /// What a command's reply may count.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +51,7 @@ pub(crate) fn admit(
     // The routers leave a former master one by one, and reach its successor before it serves. A master that has paused for a
     // handover can be the last to hear that it has been replaced.
     if session.info.is_router.load(Relaxed) && counts == Counts::Clients {
-        if node.turns_routers_away() {
+        if node.routed.turns_routers_away() {
             return Some(Admission::Refuse(CommandError::new(NOT_MASTER)));
         } else if matches!(node.ha.access(), Access::Hold | Access::Pause)
             || node.ha.role().is_paused()
@@ -63,22 +61,10 @@ pub(crate) fn admit(
     }
     let now = worker.now.mono();
     let is_exempt = || session.info.is_sentinel() || node.access.is_member(session.user.name());
-    (begin_wait(node, now)
-        && node.replay.routers.holds(now, counts == Counts::Subscribers)
+    (node.routed.begin_wait(now)
+        && node.routed.replay.routers.holds(now, counts == Counts::Subscribers)
         && !is_exempt())
     .then_some(Admission::Held(HoldReason::Routers))
-}
-
-/// False unless this node serves as a master.
-fn begin_wait(node: &Node, now: MonoMs) -> bool {
-    let is_serving = !node.ha.is_replica() && node.ha.sync_allows_reads();
-    if is_serving {
-        node.replay.routers.serve(now, || Predecessor {
-            is_running: node.ha.follows_running_master(),
-            had_routers: node.replay.is_in_use(),
-        });
-    }
-    is_serving
 }
 
 /// Call it when a connection has logged in or greeted as a router.
@@ -87,54 +73,34 @@ pub(crate) fn note_arrival(node: &Node, session: &mut Session) {
         session.info.is_router.load(Relaxed) && !session.must_authenticate(&node.access);
     if is_counted
         && !std::mem::replace(&mut session.routed.counts_for_router, true)
-        && node.replay.routers.arrive(session.info.router_id)
+        && node.routed.replay.routers.arrive(session.info.router_id)
     {
-        node.replay.log_routers(node, node.router_id());
+        node.routed.replay.log_routers(node, node.routed.router_id());
     }
 }
 
 impl Node {
-    /// The ID of the router in this process.
-    pub fn router_id(&self) -> u64 {
-        let digits = &self.base.run_id[..self.base.run_id.len().min(15)];
-        u64::from_str_radix(digits, 16).unwrap_or_default().max(1)
-    }
-
-    /// A router has brought all its clients here.
-    pub fn note_router_return(&self, id: u64) {
-        if self.replay.routers.report(id, self.base.now().mono()) {
-            self.base.tell_workers(|| Message::Resume);
-        }
-    }
-
     /// The router in this process has ended, and a handover may follow at once. No stripe may be held.
     pub fn note_router_end(&self) {
-        self.replay.routers.end_home();
-        self.replay.log_routers(self, self.router_id());
-    }
-
-    /// Lets the held commands run if the wait for the routers is over.
-    #[inline]
-    pub fn expire_router_wait(&self, now: MonoMs) {
-        if self.replay.routers.expire(now) {
-            self.base.host.log(2, WAIT_RAN_OUT);
-            self.base.tell_workers(|| Message::Resume);
-        }
+        self.routed.replay.routers.end_home();
+        self.routed.replay.log_routers(self, self.routed.router_id());
     }
 
     /// Part of a worker's periodic work.
     pub fn tend_routers(&self, now: MonoMs) {
-        if begin_wait(self, now) {
-            self.replay.log_routers(self, self.router_id());
+        if self.routed.begin_wait(now) {
+            self.routed.replay.log_routers(self, self.routed.router_id());
         }
     }
 
     /// Slots are about to move from or to this shard. `source` is the record of the routers of the shard that they come from.
     pub fn expect_routers(&self, source: Option<&[u8]>) {
-        let (now, routers) = (self.base.now().mono(), &self.replay.routers);
-        let rosters =
-            [routers.roster(self.router_id(), now), source.map(Roster::decode).unwrap_or_default()];
-        if self.shard_group.is_on() && begin_wait(self, now) {
+        let (now, routers) = (self.base.now().mono(), &self.routed.replay.routers);
+        let rosters = [
+            routers.roster(self.routed.router_id(), now),
+            source.map(Roster::decode).unwrap_or_default(),
+        ];
+        if self.shard_group.is_on() && self.routed.begin_wait(now) {
             routers.expect(now, &rosters, source.is_some() && !self.cluster.has_slots());
         }
     }

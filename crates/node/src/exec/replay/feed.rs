@@ -45,7 +45,7 @@ pub(crate) fn has_missed(
         _ => names.contains(it.channel),
     };
     let place = replay::Place { ring, position };
-    Ok(node.replay.may_have_logged(place, MonoMs(since)..=MonoMs(until), is_wanted))
+    Ok(node.routed.replay.may_have_logged(place, MonoMs(since)..=MonoMs(until), is_wanted))
 }
 
 /// `FEED since command name...` applies a command of the SUBSCRIBE family, or PING. All earlier messages precede its reply.
@@ -71,7 +71,7 @@ pub(crate) fn change(
     }
     for (topic, name) in removed.into_iter().cycle().zip(args.tail(1).iter()) {
         if session.routed.feed.0[topic as usize].remove(name).is_some() {
-            node.feeds.unsubscribe(topic, name, session.id());
+            node.routed.feeds.unsubscribe(topic, name, session.id());
             session.topic_bytes -= name.len() + NAME_BYTES;
         }
     }
@@ -80,7 +80,7 @@ pub(crate) fn change(
     super::tell_position(node, worker, session);
     for (topic, name) in added.into_iter().cycle().zip(args.tail(1).iter()) {
         if session.routed.feed.0[topic as usize].insert(name.to_vec(), since).is_none() {
-            node.feeds.subscribe(topic, name, &session.info);
+            node.routed.feeds.subscribe(topic, name, &session.info);
             session.topic_bytes += name.len() + NAME_BYTES;
         }
     }
@@ -88,11 +88,4 @@ pub(crate) fn change(
     reply.buffer_mut().append(&mut session.pushes);
     reply.ok();
     Ok(())
-}
-
-/// The connection has ended.
-pub(crate) fn forget(node: &Node, session: &mut Session) {
-    for (topic, name) in std::mem::take(&mut session.routed.feed).names() {
-        node.feeds.unsubscribe(topic, name, session.id());
-    }
 }

@@ -1,11 +1,10 @@
 //! The node as the host of [`::replay`].
 
 use super::any_stripe;
-use crate::messages::pubsub::{Audience, Event};
-use crate::{ClientInfo, Message, Node};
-use replay::{Client, Host, RouterMarks};
+use crate::messages::pubsub::Audience;
+use crate::{Message, Node};
+use replay::{Client, Host};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 impl Host for Node {
     fn log(&self) -> &replication::Log {
@@ -54,7 +53,7 @@ impl Host for Node {
 
     fn if_writable(&self, work: impl FnOnce()) {
         if let Some(_held) = any_stripe(self)
-            && !self.turns_routers_away()
+            && !self.routed.turns_routers_away()
             && self.ha.sync_allows_writes()
             && !self.is_paused()
             && !self.storage.persistence.is_loading()
@@ -73,7 +72,8 @@ impl Host for Node {
 
     fn deliver(&self, position: u64, message: replay::Message<'_>) {
         let audience = Audience::Numbered(position);
-        let table = if self.shard_group.is_on() { &self.feeds } else { &self.messages.pubsub };
+        let table =
+            if self.shard_group.is_on() { &self.routed.feeds } else { &self.messages.pubsub };
         table.publish_to(audience, &message.into(), 0, &mut Vec::new());
     }
 
@@ -83,27 +83,5 @@ impl Host for Node {
 
     fn close(&self, client: &dyn Client) {
         self.base.tell_worker(client.worker(), Message::Close { client: client.id(), flush: true });
-    }
-}
-
-impl Client for ClientInfo {
-    fn id(&self) -> u64 {
-        self.id
-    }
-
-    fn worker(&self) -> usize {
-        ClientInfo::worker(self)
-    }
-
-    fn marks(&self) -> &RouterMarks {
-        &self.router
-    }
-
-    fn is_subscribed(&self) -> bool {
-        ClientInfo::is_subscribed(self) || self.databases.has_events()
-    }
-
-    fn is_killed(&self) -> bool {
-        self.killed.load(Relaxed)
     }
 }

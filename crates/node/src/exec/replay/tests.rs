@@ -73,7 +73,7 @@ fn file_of(kit: &Kit) -> String {
 
 fn field(kit: &Kit, name: &str) -> u64 {
     let mut fields = resp::info::Fields::default();
-    kit.node.replay.info(&mut fields);
+    kit.node.routed.replay.info(&mut fields);
     fields.get(name).unwrap().to_string().parse().unwrap()
 }
 
@@ -298,7 +298,7 @@ fn a_session_expires_only_after_its_connection_has_ended() {
     let wait = |kit: &mut Kit| {
         for _ in 0..40 {
             kit.advance(100);
-            kit.node.replay.tend(&kit.node, kit.node.base.now().mono());
+            kit.node.routed.replay.tend(&kit.node, kit.node.base.now().mono());
         }
         field(kit, "replay_sessions")
     };

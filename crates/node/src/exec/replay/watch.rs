@@ -79,7 +79,7 @@ impl<'a> Watched<'a> {
         mut keys: Keys<'_>,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        if !node.ha.in_sync().is_on() || node.replay.has_flaw(Flaw::NoWatch) {
+        if !node.ha.in_sync().is_on() || node.routed.replay.has_flaw(Flaw::NoWatch) {
             return Err(GAP);
         }
         let lineage =
@@ -105,12 +105,17 @@ impl<'a> Watched<'a> {
         let (stream, written) =
             (Vec::from_iter(stream.iter().map(|it| &**it)), |args: &Args<'_>| written(node, args));
         let found = match worker.mode {
-            _ if node.replay.has_flaw(Flaw::NoWatchSearch) => Some(false),
+            _ if node.routed.replay.has_flaw(Flaw::NoWatchSearch) => Some(false),
             Mode::EventLoop => replay::has_changed(&self.0, &stream, &written),
             _ => {
                 let bytes_max =
                     node.memory.allowance(Buffer::Elastic, 0).min(SEARCH_BYTES_MAX) as usize;
-                node.replay.changes.has_changed(&self.0, &stream, &written, (tenure, bytes_max))
+                node.routed.replay.changes.has_changed(
+                    &self.0,
+                    &stream,
+                    &written,
+                    (tenure, bytes_max),
+                )
             }
         };
         if differs || found != Some(false) {

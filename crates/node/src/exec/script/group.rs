@@ -84,7 +84,7 @@ impl Node {
             let record = ScriptChange::encode(changes);
             scripts.apply(&mut cache, &record, cache_bytes_max(self), self.base.now().mono());
             if self.logs_scripts() {
-                self.replay.log_scripts(self, &record);
+                self.routed.replay.log_scripts(self, &record);
             }
         }
     }
@@ -95,7 +95,7 @@ impl Node {
             && self.log.wants_stream()
             && let Some(record) = self.copy_of_scripts()
         {
-            self.replay.log_scripts(self, &record);
+            self.routed.replay.log_scripts(self, &record);
         } else {
             self.scripts.mark_unlogged();
         }
@@ -111,7 +111,7 @@ pub(super) fn share(cx: &mut NodeCtx<'_, '_>, script: &Arc<Script>) {
     }
     let cache = lock(&node.scripts.cache);
     if let Some(cached) = cache.get(&script.sha) {
-        node.replay.log_scripts(node, &ScriptChange::encode([cached.as_change()]));
+        node.routed.replay.log_scripts(node, &ScriptChange::encode([cached.as_change()]));
         cached.is_logged.store(true, Release);
         drop(cache);
         await_members(cx);
@@ -125,7 +125,7 @@ pub(crate) fn flush(cx: &mut NodeCtx<'_, '_>) {
     cache.clear(is_logged, cx.worker.now.mono());
     node.scripts.epoch.fetch_add(1, AcqRel);
     if is_logged {
-        node.replay.log_scripts(node, &ScriptChange::encode([ScriptChange::Flush]));
+        node.routed.replay.log_scripts(node, &ScriptChange::encode([ScriptChange::Flush]));
         drop(cache);
         await_members(cx);
     }

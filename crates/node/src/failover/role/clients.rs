@@ -1,7 +1,7 @@
 //! What a change of role does to blocked clients, and to the clients of an isolated machine.
 
 use crate::exec::block::EndWait;
-use crate::failover::redirect::NOT_MASTER;
+use crate::routed::NOT_MASTER;
 use crate::{Message, Node, lock};
 use keyspace::Keys;
 use std::sync::atomic::Ordering;

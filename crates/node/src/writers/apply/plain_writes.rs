@@ -51,7 +51,7 @@ impl StreamApplier {
                 (&stream[whole.clone()], command.start - whole.start..command.end - whole.start)
             });
             let tenure = worker.tenure;
-            node.replay.apply_stream(node, arrivals, stream, tenure, |_| {
+            node.routed.replay.apply_stream(node, arrivals, stream, tenure, |_| {
                 node.log.append_writes(db, tenure, writes)
             });
             arrivals.clear();

@@ -433,7 +433,7 @@ impl LinkDriver {
         self.incoming = None;
         let stream_db = match result.and_then(|report| Ok((report.selected_db(node)?, report))) {
             Ok((db, report)) => {
-                node.replay().install(node, report.sessions.as_deref());
+                node.routed.replay.install(node, report.sessions.as_deref());
                 node.apply_scripts(report.scripts.as_deref().unwrap_or_default());
                 self.loaded_settings = report.settings;
                 db

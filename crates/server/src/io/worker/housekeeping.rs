@@ -29,13 +29,13 @@ impl EventLoop {
         // A master's first worker keeps time for the balancer and for routers' sessions.
         let keeps_time = self.worker.index == 0
             && !node.ha.is_replica()
-            && (self.shared.handover.moves.active() > 1 || node.replay().is_in_use());
+            && (self.shared.handover.moves.active() > 1 || node.routed.replay.is_in_use());
         let may_rest = !keeps_time
             && self.worker.settings.config.timeout == 0
             && self.watched.len() <= RESTING_CONNS_MAX
             && !self.watched.iter().filter_map(|at| self.conns.get(*at)).any(needs_watching);
         let round = self.next_housekeeping + if may_rest { REST_MS } else { 0 };
-        node.replay().routers.deadline().map_or(round, |until| until.0.min(round))
+        node.routed.replay.routers.deadline().map_or(round, |until| until.0.min(round))
     }
 
     /// Has housekeeping look at a connection until it is at rest again.
@@ -52,7 +52,7 @@ impl EventLoop {
         if self.worker.next_timeout().is_some_and(|until| until <= now.unix()) {
             self.node().expire_waits(&mut self.worker, now.unix());
         }
-        self.shared.node.expire_router_wait(now.mono());
+        self.shared.node.routed.expire_router_wait(now.mono());
         if now.mono().0 < self.next_housekeeping {
             return;
         }
@@ -123,7 +123,7 @@ impl EventLoop {
         }
         self.balance();
         self.tend_trunks();
-        self.shared.node.replay().tend(&*self.shared.node, now.mono());
+        self.shared.node.routed.replay.tend(&*self.shared.node, now.mono());
         self.shared.node.tend_routers(now.mono());
         self.node().resume_migrations(&mut self.worker);
         self.shared.node.forget_flushed_scripts(&mut self.worker);

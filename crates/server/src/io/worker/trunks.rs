@@ -233,13 +233,13 @@ impl EventLoop {
                     (inbound.router_id, inbound.heartbeat.is_default) = (id, has_default_heartbeat);
                 }
                 Arrival::Returned => {
-                    self.shared.node.note_router_return(self.trunks.inbound[at].router_id)
+                    self.shared.node.routed.note_router_return(self.trunks.inbound[at].router_id)
                 }
             }
         }
         result.map(|has_more| has_more || is_read_closed).unwrap_or_else(|error| {
             let Inbound { router, router_id, .. } = self.trunks.inbound.remove(at);
-            self.shared.node.replay().routers.hear(router_id, None);
+            self.shared.node.routed.replay.routers.hear(router_id, None);
             if error.kind() == ErrorKind::InvalidData {
                 let text = format!("Closing the trunk of the router {}: {error}", router.addr);
                 crate::log::write(crate::log::VERBOSE, &text);
@@ -286,7 +286,7 @@ impl EventLoop {
         let is_full = node.clients.len() + handover.trunks.count()
             > self.worker.settings.config.maxclients as usize;
         self.trunks.inbound.retain(|_, Inbound { trunk, router_id, .. }| {
-            node.replay().routers.hear(*router_id, Some(trunk.heard_at()));
+            node.routed.replay.routers.hear(*router_id, Some(trunk.heard_at()));
             let is_quiet = self.worker.now.mono().since(trunk.heard_at()) >= QUIET_MS;
             if is_quiet {
                 trunk.trim();
