@@ -85,8 +85,9 @@ pub use messages::pubsub::{PubSub, Topic};
 pub use messages::tracking::{Tracking, TrackingCounts};
 pub use node::Node;
 pub use routed::Routed;
+pub use slots::Slots;
 pub use slots::cluster::{BUS_OFFSET, ClusterSide, bus_port, cluster_options};
-pub use slots::export::{Export, Exports};
+pub use slots::export::Export;
 pub use slots::move_status::{SlotMove, SlotMoves};
 #[doc(hidden)]
 pub use slots::ownership::fuzz_copies;

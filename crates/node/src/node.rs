@@ -6,6 +6,7 @@ use crate::exec::block::Blocking;
 use crate::exec::registry::registry;
 use crate::exec::sentinel_mode::SentinelMode;
 use crate::routed::Routed;
+use crate::slots::Slots;
 use crate::{Base, DataHost, Memory, MemoryLimit, Messages, NodeOptions, Storage, lock};
 
 use config::Config;
@@ -38,13 +39,10 @@ pub struct Node {
     /// Blocked connections.
     pub(crate) blocking: Blocking,
     pub(crate) migrations: crate::Migrations,
-    /// Slots that others copy from here.
-    pub(crate) exports: crate::Exports,
-    pub(crate) moves: crate::SlotMoves,
-    pub(crate) shard_group: crate::slots::shard_group::ShardGroup,
     pub(crate) scripts: crate::Scripts,
     pub(crate) queue_watch: crate::command::queue_watch::QueueWatch,
-    pub(crate) cluster: crate::ClusterSide,
+    /// This node's place in a cluster.
+    pub slots: Arc<Slots>,
     /// The limits on memory, and what gives way to them.
     pub memory: Arc<Memory>,
     /// How far active expiry has come.
@@ -66,16 +64,10 @@ macro_rules! parts {
 
 parts! {
 
-    /// What it knows of a group with shards.
-    shard_group: crate::slots::shard_group::ShardGroup,
     /// Keys on their way to other servers.
     migrations: crate::Migrations,
-    /// What is told of slots that move in one piece.
-    moves: crate::SlotMoves,
     /// Scripts and functions.
     scripts: crate::Scripts,
-    /// Place in a cluster.
-    cluster: crate::ClusterSide,
 }
 
 impl Node {
@@ -89,6 +81,7 @@ impl Node {
         let access = Access::new(&base, &clients, data_host.is_some());
         let messages = Messages::new(&base, &clients, &access);
         let routed = Routed::new(&base, &access);
+        let slots = Slots::new(&base, &messages, &routed);
         Node {
             keyspace: Arc::clone(&base.keyspace),
             log: Arc::clone(&base.log),
@@ -100,12 +93,9 @@ impl Node {
             routed,
             blocking: Blocking::default(),
             migrations: crate::Migrations::default(),
-            exports: crate::Exports::default(),
-            moves: crate::SlotMoves::default(),
-            shard_group: crate::ShardGroup::default(),
             scripts: crate::Scripts::default(),
             queue_watch: crate::command::queue_watch::QueueWatch::new(config.cluster_enabled),
-            cluster: crate::ClusterSide::default(),
+            slots,
             memory,
             expiry: Default::default(),
             sentinel: OnceLock::new(),

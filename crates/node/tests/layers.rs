@@ -11,13 +11,7 @@ const OTHERS: [&str; 6] = ["lib.rs", "data_host.rs", "node.rs", "testkit.rs", "t
 const TYPES_OF_FLOWS: [&str; 4] = ["Node", "NodeCtx", "Session", "Worker"];
 
 /// Files of parts that still break the rules. This list may only shrink.
-const EXCEPTIONS: &[&str] = &[
-    "slots/cluster.rs",
-    "slots/export.rs",
-    "slots/move_status.rs",
-    "slots/ownership.rs",
-    "slots/slot_stats.rs",
-];
+const EXCEPTIONS: &[&str] = &[];
 
 fn files(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {

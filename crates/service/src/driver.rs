@@ -316,9 +316,9 @@ impl Driver {
             Action::SetAutoTimeout(is_on) => {
                 let ms = self.options.down_after_ms.or(is_on.then_some(AutoTimeout::SHORTEST_MS));
                 for node in node {
-                    node.shard_group().set_heartbeat_timeout(ms);
-                    if node.cluster().is_on() {
-                        node.drive_cluster(|it, _| it.set_auto_timeout(is_on));
+                    node.slots.shard_group.set_heartbeat_timeout(ms);
+                    if node.slots.cluster.is_on() {
+                        node.slots.drive_cluster(|it, _| it.set_auto_timeout(is_on));
                     }
                 }
             }
@@ -375,7 +375,7 @@ impl Driver {
         node.access.group_settings.set_moving_in(roster.is_some_and(|it| it.has_guests));
         node.access.become_machine();
         // A backup follower may ask before the first verdict.
-        node.shard_group().show(Vec::from_iter(self.founder_field()));
+        node.slots.shard_group.show(Vec::from_iter(self.founder_field()));
         data.role().guard_history(self.moving.guards_history(saved));
         if roster.is_some_and(Roster::awaits_origin) {
             node.ha().set_mandate(membership::Mandate::Withheld);
@@ -418,7 +418,7 @@ impl Driver {
         roles
             .node()
             .into_iter()
-            .for_each(|it| it.shard_group().on_routes(router.role().refresher()));
+            .for_each(|it| it.slots.shard_group.on_routes(router.role().refresher()));
         lock(&self.roles).router = Some(self.supervise(router));
         Ok(())
     }

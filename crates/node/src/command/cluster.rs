@@ -19,7 +19,7 @@ const DISABLED: CommandError = CommandError::new("ERR This instance has cluster 
 
 /// Runs it on a node of a cluster.
 fn on(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, run: NodeFn) -> Result<After, CommandError> {
-    if cx.node.cluster.is_on() { run(cx, args) } else { Err(DISABLED) }
+    if cx.node.slots.cluster.is_on() { run(cx, args) } else { Err(DISABLED) }
 }
 
 /// As [`on`] for a write, which a standalone server must also apply if it is replicated.
@@ -113,7 +113,7 @@ pub const READWRITE: Command<NodeFn> =
 /// Without a cluster both words mean something only to clients that follow redirections (CLIENT CAPA
 /// redirect, as in Valkey); others hear what Redis says.
 fn set_readonly(cx: &mut NodeCtx<'_, '_>, on: bool) -> Result<After, CommandError> {
-    if !cx.node.cluster.is_on() && !cx.session.info.capa_redirect.load(Relaxed) {
+    if !cx.node.slots.cluster.is_on() && !cx.session.info.capa_redirect.load(Relaxed) {
         return Err(DISABLED);
     }
     cx.session.info.readonly.store(on, Relaxed);

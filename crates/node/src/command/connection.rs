@@ -227,7 +227,7 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             cx.reply.simple(&proof);
             return Ok(After::Done);
         } else if args.is(at, "expect") && more == 1 {
-            cx.node.confirm_identity(args.at(at + 1))?;
+            cx.node.slots.confirm_identity(args.at(at + 1))?;
             cx.reply.ok();
             return Ok(After::Done);
         } else {

@@ -91,7 +91,7 @@ impl Node {
             };
             out.add("group_settings", state);
             out.add("group_settings_version", self.access.group_settings.stamp()[2]);
-            if self.cluster.is_on() {
+            if self.slots.cluster.is_on() {
                 out.add("group_settings_root", shards::is_root(self));
             }
         }

@@ -2,14 +2,13 @@
 
 use crate::Node;
 use role::{Hold, Refusal, Writes};
-use std::sync::atomic::Ordering::Relaxed;
 
 impl Node {
     /// Why clients should not be sent here, whatever the role.
     pub fn why_unavailable(&self) -> Option<&'static str> {
         Some(match self.ha.role().writes() {
             _ if self.storage.persistence.is_loading() => "loading",
-            _ if self.cluster.routes().is_some_and(|routes| routes.down) => "cluster-down",
+            _ if self.slots.cluster.routes().is_some_and(|routes| routes.down) => "cluster-down",
             Writes::Hold(Hold::Unconfirmed) => "unconfirmed",
             Writes::Refuse(Refusal::CameBackEmpty) => "came-back-empty",
             Writes::Refuse(Refusal::Outdated) => "outdated",
@@ -44,15 +43,5 @@ impl Node {
     /// Whether a script has run past `busy-reply-threshold`.
     pub fn has_busy_script(&self) -> bool {
         self.scripts.is_busy()
-    }
-
-    /// In a cluster: this node's shard ID and the fields of CLUSTER INFO.
-    pub fn cluster_summary(&self) -> Option<(String, resp::info::Fields)> {
-        let exceeded = self.cluster.links_exceeded.load(Relaxed);
-        self.cluster.is_on().then(|| {
-            self.call_cluster(|machine, _| {
-                (machine.my_shard().as_str().to_owned(), machine.info(exceeded))
-            })
-        })
     }
 }

@@ -35,8 +35,9 @@ const START: Command<NodeFn> = Command::new(
             return Err(RUNNING);
         }
         // The client port of a group with shards stands for one server.
-        let is_cluster = cx.node.cluster.is_on() && !cx.session.info.databases.has_shards();
-        let options = options(args, cx.node.cluster.routes().as_deref().filter(|_| is_cluster))?;
+        let is_cluster = cx.node.slots.cluster.is_on() && !cx.session.info.databases.has_shards();
+        let options =
+            options(args, cx.node.slots.cluster.routes().as_deref().filter(|_| is_cluster))?;
         if !hot.start(options, now) {
             return Err(RUNNING);
         }
@@ -128,7 +129,7 @@ const GET: Command<NodeFn> = Command::new(
         .doc("O(n) for the n keys that are tracked", "Lists the most expensive keys.")
         .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"]),
     |cx, _| {
-        let (routes, now) = (cx.node.cluster.routes(), moment(&*cx.node.base.host));
+        let (routes, now) = (cx.node.slots.cluster.routes(), moment(&*cx.node.base.host));
         let own = (0..SLOTS).filter(|&slot| routes.as_ref().is_none_or(|it| it.is_of_shard(slot)));
         let own = SlotSet::from_iter(own);
         let is_merged = cx.session.info.databases.has_shards() && !cx.in_exec;

@@ -75,7 +75,7 @@ fn stats(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
     integer(reply, "clients.slaves", report.clients_slaves);
     integer(reply, "clients.normal", report.clients_normal);
     let scripts = cx.node.scripts.memory();
-    integer(reply, "cluster.links", cx.node.cluster.waiting_bytes());
+    integer(reply, "cluster.links", cx.node.slots.cluster.waiting_bytes());
     integer(reply, "aof.buffer", cx.node.storage.file_buffer_bytes());
     integer(reply, "lua.caches", scripts.cached_bytes);
     integer(reply, "functions.caches", scripts.library_bytes);

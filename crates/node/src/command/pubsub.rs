@@ -268,7 +268,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let own = cx.session.id();
     let (channel, message) = (args.at(1), args.at(2));
     let (node, caller) = (cx.node, cx.session.caller);
-    if caller.is_replay() && node.shard_group.is_on() {
+    if caller.is_replay() && node.slots.shard_group.is_on() {
         // This is the ring's copy. The node's own subscribers get the message from the bus.
         cx.reply.count(0);
         return Ok(After::Done);
@@ -298,7 +298,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let event = Event { shard, channel, message };
     let mut receivers =
         node.messages.pubsub.publish_to(audience, &event, own, &mut cx.session.after);
-    let is_fed = audience == Audience::Unnumbered && node.shard_group.is_on();
+    let is_fed = audience == Audience::Unnumbered && node.slots.shard_group.is_on();
     if is_fed {
         receivers = node.messages.pubsub.receivers(audience, &event)
             + node.routed.feeds.receivers(Audience::All, &event);
@@ -314,7 +314,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
         }
         cx.worker.pushed_bytes += args.encoded_len();
     }
-    if cx.node.cluster.is_on() {
+    if cx.node.slots.cluster.is_on() {
         // Replicas hear of it as every other node does.
         cx.node.ha().publish_on_bus(cx.worker.gates_reads, shard, is_fed, channel, message);
         return Ok(After::Done);

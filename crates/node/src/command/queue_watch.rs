@@ -86,7 +86,7 @@ impl Node {
         if self.ha.is_replica() {
             return None;
         }
-        let routes = self.cluster.routes();
+        let routes = self.slots.cluster.routes();
         let is_own = |queue: &Queue| {
             routes.as_ref().is_none_or(|it| it.is_mine(key_hash_slot(&queue.parts()[0].0.name)))
         };

@@ -140,7 +140,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         }
         if args.len() == 6
             && args.is(1, "cluster-settings")
-            && cx.node.cluster.is_on()
+            && cx.node.slots.cluster.is_on()
             && cx.node.access.group_settings.is_on()
         {
             return crate::command::group_settings::shards::answer(cx, args);

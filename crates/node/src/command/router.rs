@@ -168,9 +168,10 @@ impl<'a> Call<'a> {
         let node = self.node;
         let run = run_name(node);
         let earlier = earlier.and_then(|name| stdx::parse_u64(name.strip_prefix(run.as_bytes())?));
-        let shard = node.cluster.is_on().then(|| node.drive_cluster(|bus, _| bus.my_shard()));
+        let shard =
+            node.slots.cluster.is_on().then(|| node.slots.drive_cluster(|bus, _| bus.my_shard()));
         let dismissal = earlier.and_then(|id| node.routed.replay.dismissal(node, id));
-        let has_clock = node.shard_group.is_on() || !node.cluster.is_on();
+        let has_clock = node.slots.shard_group.is_on() || !node.slots.cluster.is_on();
         self.reply.array(6 + 3 * usize::from(has_clock));
         self.reply.text(if node.ha.in_sync().is_on() { "sync" } else { "async" });
         self.reply.text(shard.as_ref().map_or("", |shard| shard.as_str()));
@@ -362,7 +363,7 @@ impl<'a> Call<'a> {
 
     fn keeps_messages(&self) -> bool {
         self.node.ha.in_sync().is_on()
-            && (!self.node.cluster.is_on() || self.node.shard_group.is_on())
+            && (!self.node.slots.cluster.is_on() || self.node.slots.shard_group.is_on())
     }
 
     /// `SUBSCRIBER` withholds logged messages until LISTEN, so that subscriptions can be restored in between.
@@ -389,7 +390,7 @@ impl<'a> Call<'a> {
             let node = call.node;
             let encode = |message: replay::Message<'_>, time| {
                 let (event, mut frames) = (Event::from(message), Reply::new(call.session.protocol));
-                match node.shard_group.is_on() {
+                match node.slots.shard_group.is_on() {
                     true => call.session.routed.feed.encode(&event, time, &mut frames),
                     false => {
                         let had_begun =

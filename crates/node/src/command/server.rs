@@ -250,7 +250,7 @@ impl Node {
             .config
             .prepare_set(words, rules)
             .map_err(|error| CommandError::owned(error.to_string()))?;
-        if self.shard_group.is_on()
+        if self.slots.shard_group.is_on()
             && prepared.config.replication_mode != config::ReplicationMode::Sync
         {
             let error = SetError::not_applied(
@@ -318,7 +318,7 @@ impl Node {
         self.ha().refresh_good_replicas(now);
         if names.iter().any(|name| name.starts_with("cluster-")) && config.cluster_enabled {
             // Who has set an address sees it in the next reply.
-            self.cluster_settings_changed();
+            self.slots.cluster_settings_changed();
         }
         self.memory.evict_clients(None);
         if names.iter().any(|name| matches!(*name, "appendonly" | "appendfsync")) {
@@ -366,7 +366,7 @@ const CONFIG_RESETSTAT: Command<NodeFn> = Command::new(
         .doc("O(1)", "Sets the counters of INFO to zero."),
     |cx, _| {
         cx.node.base.stats.reset();
-        cx.node.cluster.slot_stats.reset();
+        cx.node.slots.cluster.slot_stats.reset();
         cx.node.memory.reset_evicted_clients();
         cx.node.storage.persistence.reset_stats();
         cx.node.storage.aof.reset_stats();

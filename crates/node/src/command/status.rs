@@ -154,7 +154,7 @@ fn server(src: &Source<'_>, out: &mut Fields) {
     out.add("availability_zone", config.availability_zone.to_str().replace(char::is_control, " "));
     listeners(out, config);
     src.node.access.drift_info(out);
-    src.node.shard_group.info(out);
+    src.node.slots.shard_group.info(out);
     if let Some(ms) = src.node.base.shutdown.ms_left(src.now.mono()) {
         out.add("shutdown_in_milliseconds", ms);
     }
@@ -188,7 +188,7 @@ fn clients(src: &Source<'_>, out: &mut Fields) {
     let config = src.config;
     let fields = [
         ("connected_clients", all.len() as u64 - is(ClientKind::Replica)),
-        ("cluster_connections", src.node.cluster.connections()),
+        ("cluster_connections", src.node.slots.cluster.connections()),
         ("maxclients", u64::from(config.maxclients)),
         ("client_recent_max_input_buffer", largest(|client| client.qbuf.load(Relaxed))),
         ("client_recent_max_output_buffer", largest(|client| client.omem.load(Relaxed))),
@@ -342,7 +342,7 @@ fn keyspace(src: &Source<'_>, out: &mut Fields) {
         let routed = src.walk.routed.iter();
         routed.for_each(|(database, db)| dbs.entry(database.number().into()).or_default().add(db));
         for (number, db) in src.walk.dbs.iter().enumerate().skip(1) {
-            if src.node.shard_group.spreads(number) {
+            if src.node.slots.shard_group.spreads(number) {
                 dbs.insert(number, db.clone());
             }
         }

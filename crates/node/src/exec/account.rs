@@ -7,6 +7,7 @@ use crate::exec::block::WaitFor;
 use crate::exec::connection::{BlockedOn, State, Waiting};
 use crate::exec::registry::CommandRef;
 use crate::exec::session::Caller;
+use crate::slots::slot_stats::{Asked, slot_of};
 use crate::{LogKind, Node, Now, Session, Worker, lock};
 use commands::numbered::name_positions;
 use commands::{CommandError, Flags, KeyFlags, keys_of};
@@ -162,7 +163,7 @@ impl Node {
 
     fn short_args(&self, command: CommandRef, args: &Args<'_>) -> ShortArgs {
         let stored = redacted(command, args);
-        let plain = self.cluster.is_on().then(|| {
+        let plain = self.slots.cluster.is_on().then(|| {
             let mut plain = stored.clone();
             for at in name_positions(command.spec, args).into_iter().filter(|at| *at < args.len()) {
                 plain[at] = keyspace::split_numbered(plain[at]).1;
@@ -340,4 +341,21 @@ pub(super) fn redacted<'a>(command: CommandRef, args: &Args<'a>) -> Vec<&'a [u8]
     (0..args.len())
         .map(|at| if at >= hide_from && at < until { HIDDEN } else { args.at(at) })
         .collect()
+}
+
+/// What a connection is about to ask; `None` if it is about no slot, or costs are not counted.
+pub(crate) fn slot_asked(
+    session: &Session,
+    command: Option<CommandRef>,
+    args: &Args<'_>,
+) -> Option<Asked> {
+    let spec = command?.spec;
+    if spec.name == "exec" {
+        // All its keys are in one slot, or it is refused.
+        let queue = &session.multi.as_ref()?.queue;
+        let slot = queue.iter().find_map(|(entry, args)| slot_of(entry.spec, &args.as_args()))?;
+        let queued = queue.iter().map(|(_, args)| args.as_args().encoded_len());
+        return Some((slot, args.encoded_len() + queued.sum::<usize>()));
+    }
+    if session.multi.is_some() { None } else { Some((slot_of(spec, args)?, args.encoded_len())) }
 }

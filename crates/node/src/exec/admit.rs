@@ -296,7 +296,7 @@ impl Node {
         }
         // The master is stopped only for an order that is going to be carried out.
         let will_run =
-            !self.cluster.is_on() && !self.scripts.is_busy() && !self.ha.in_sync().is_on();
+            !self.slots.cluster.is_on() && !self.scripts.is_busy() && !self.ha.in_sync().is_on();
         (promotes && will_run && !self.ha().stop_master())
             .then_some(Admission::Held(HoldReason::Takeover))
     }

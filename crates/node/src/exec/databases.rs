@@ -70,7 +70,7 @@ pub(crate) fn acl_database(
 impl Node {
     /// Whether stored names in database 0 belong to other databases, as far as this connection's rights go.
     fn has_pinned_for(&self, client: &ClientInfo) -> bool {
-        self.shard_group.is_on() || client.databases.database().is_some()
+        self.slots.shard_group.is_on() || client.databases.database().is_some()
     }
 
     /// Judges a command in each database whose keys it names.

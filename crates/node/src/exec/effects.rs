@@ -33,7 +33,8 @@ impl Node {
             return;
         }
         keys.changes.dirty = 0;
-        let is_own = |key: &[u8]| !self.is_foreign(key) && !worker.applied.copies.contains(key);
+        let is_own =
+            |key: &[u8]| !self.slots.is_foreign(key) && !worker.applied.copies.contains(key);
         keys.changes.events.retain(|event| is_own(&event.key));
         keys.changes.modified.retain(|key| is_own(key));
         bump(&worker.stats.dirty, dirty + keys.changes.implied.len() as u64);
@@ -85,7 +86,7 @@ impl Node {
                 self.storage.persistence.note_flush(!worker.settings.config.save.is_empty());
             }
             if !changes.flushed_one_slot {
-                self.spoil_imports();
+                self.slots.spoil_imports();
             }
             self.messages.tracking.all_keys_changed(&mut own);
         }

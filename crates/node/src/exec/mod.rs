@@ -17,6 +17,7 @@ pub(crate) mod open_sentinel;
 mod output_limit;
 pub(crate) mod prepare;
 pub(crate) mod propagate;
+mod redirect_blocked;
 pub(crate) mod registry;
 pub mod replay;
 mod request;
@@ -51,7 +52,6 @@ use crate::exec::registry::{CommandRef, Run};
 
 use crate::base::stats::bump;
 use crate::messages::tracking::Own;
-use crate::slots::slot_stats;
 use crate::{After, Mode, Node, NodeCtx, Session, Worker};
 use commands::{CommandError, Ctx, Effect, Flags, ForeignCursor};
 use keyspace::{ExpireRule, KeyOptions, Keys, Obstacle, Place, StripeMask};
@@ -127,7 +127,7 @@ impl Node {
         let mark = reply.mark();
         let asked =
             match worker.routes.is_some() && worker.settings.config.cluster_slot_stats_enabled {
-                true => slot_stats::asked(session, prepared.command, args),
+                true => account::slot_asked(session, prepared.command, args),
                 false => None,
             };
         let start_us = worker.now.mono_us;
@@ -144,7 +144,7 @@ impl Node {
             && next == Next::Continue
         {
             let usec = worker.now.mono_us.saturating_sub(start_us);
-            self.cluster.slot_stats.note(asked, usec, reply.len_since(mark));
+            self.slots.cluster.slot_stats.note(asked, usec, reply.len_since(mark));
         }
 
         let is_put_off = matches!(next, Next::Long | Next::Park(_));

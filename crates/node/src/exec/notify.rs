@@ -4,7 +4,7 @@
 use crate::Node;
 use crate::exec::propagate::Record;
 use crate::messages::pubsub::{Audience, Event};
-use keyspace::{EventClass, KeyEvent, split_numbered};
+use keyspace::{EventClass, KeyEvent};
 
 /// Calls `send` with each channel and message of an event about this key of this database.
 fn messages(
@@ -49,16 +49,6 @@ fn messages(
 }
 
 impl Node {
-    /// The database and key of an event as a router's client sees them, if it does.
-    fn routed_name<'a>(&self, event: &'a KeyEvent, is_move: bool) -> Option<(usize, &'a [u8])> {
-        match event.db {
-            db if !self.cluster.is_on() => Some((db, &event.key)),
-            _ if is_move => None,
-            0 => Some(split_numbered(&event.key)).map(|(db, key)| (db.into(), key)),
-            db => self.shard_group.spreads(db).then_some((db, &event.key)),
-        }
-    }
-
     /// Adds events to the record of their change.
     pub(crate) fn log_events(
         &self,
@@ -68,7 +58,7 @@ impl Node {
         record: &mut Record,
     ) {
         for event in events {
-            let Some(name) = self.routed_name(event, is_move(event)) else { continue };
+            let Some(name) = self.slots.routed_name(event, is_move(event)) else { continue };
             messages(notify, event, name, |channel, message| {
                 record.push_numbered(|out| ::replay::encode_event(out, channel, message))
             });
@@ -90,7 +80,7 @@ impl Node {
     ) {
         // A subscriber that is still on a former master gets these events from the successor.
         let is_numbered = is_logged || (self.routed.replay.has_ring() && self.ha.is_replica());
-        let audience = if is_numbered && !self.cluster.is_on() {
+        let audience = if is_numbered && !self.slots.cluster.is_on() {
             Audience::Unnumbered
         } else {
             Audience::Unrouted
@@ -103,7 +93,7 @@ impl Node {
                 });
             }
             if self.routed.events.has_listeners()
-                && let Some(name) = self.routed_name(event, is_move(event))
+                && let Some(name) = self.slots.routed_name(event, is_move(event))
             {
                 messages(notify, event, name, |channel, message| {
                     let event = Event { shard: false, channel, message };

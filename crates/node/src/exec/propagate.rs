@@ -180,7 +180,7 @@ impl Node {
             return;
         }
         let lazy = worker.settings.env.lazy_expire;
-        if !implied.is_empty() && self.cluster.is_on() {
+        if !implied.is_empty() && self.slots.cluster.is_on() {
             self.mark_leftovers(&mut worker.record, implied);
         }
         for change in implied {
@@ -209,7 +209,7 @@ impl Node {
             Change::Expired { key, .. } | Change::ExpiredFields { key, .. } => key,
         });
         let mut slots =
-            keys.filter(|key| self.is_foreign(key)).map(|it| key_hash_slot(it)).peekable();
+            keys.filter(|key| self.slots.is_foreign(key)).map(|it| key_hash_slot(it)).peekable();
         if slots.peek().is_some() {
             let Markers { begin, end } = Markers::new(cluster::SlotSet::from_iter(slots).ranges());
             for marker in [begin, end] {
@@ -299,24 +299,19 @@ impl Node {
         gone: &[structures::Entry],
         lazy: bool,
     ) {
-        self.log_as_copies(slot, || {
+        self.slots.log_as_copies(slot, || {
             for entry in gone {
                 self.record_removal(entry.key(), &[], |it| it.push_removal(db, entry.key(), lazy));
             }
         });
     }
 
-    fn log_as_copies(&self, slot: u16, log: impl FnOnce()) {
-        let markers = Markers::new([(slot, slot)]);
-        self.log_copies_marker(&markers.begin);
-        log();
-        self.log_copies_marker(&markers.end);
-    }
-
     /// Logs the removal that `push` adds to a record. The key's owner also sends the invalidation and the events.
     fn append_removal(&self, key: &[u8], events: &[KeyEvent], push: impl FnOnce(&mut Record)) {
-        if self.is_foreign(key) {
-            return self.log_as_copies(key_hash_slot(key), || self.record_removal(key, &[], push));
+        if self.slots.is_foreign(key) {
+            return self
+                .slots
+                .log_as_copies(key_hash_slot(key), || self.record_removal(key, &[], push));
         }
         let is_logged = !events.is_empty() && self.routed.logs_events();
         self.record_removal(key, if is_logged { events } else { &[] }, push);

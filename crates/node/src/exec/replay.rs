@@ -74,7 +74,8 @@ pub(crate) fn conclude(
 #[inline]
 pub(crate) fn is_numbered_message(node: &Node, channel: &[u8]) -> bool {
     (node.ha.in_sync().is_on() || node.routed.replay.has_ring())
-        && (!node.cluster.is_on() || (node.routed.replay.has_ring() && node.cluster.has_slots()))
+        && (!node.slots.cluster.is_on()
+            || (node.routed.replay.has_ring() && node.slots.cluster.has_slots()))
         && channel != HELLO_CHANNEL
 }
 

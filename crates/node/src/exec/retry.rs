@@ -20,7 +20,7 @@ impl Node {
         self.note_era(worker);
         let (now, settings) = (worker.now.unix(), &worker.settings);
         let owns_slots = worker.routes.as_deref().is_none_or(|routes| {
-            self.cluster.is_trusted(worker.now.mono_us)
+            self.slots.cluster.is_trusted(worker.now.mono_us)
                 && block.keys.iter().all(|key| routes.is_plain(stdx::key_hash_slot(key)))
         });
         if !owns_slots

@@ -84,7 +84,7 @@ impl Node {
         let era = self.ha.role().era();
         if era != worker.era {
             worker.era = era;
-            worker.routes = self.cluster.routes();
+            worker.routes = self.slots.cluster.routes();
         }
     }
 
@@ -101,12 +101,12 @@ impl Node {
         if command.single_key != 0
             && let Some(key) = args.get(command.single_key)
             && routes.is_plain(key_hash_slot(key))
-            && self.cluster.is_trusted(worker.now.mono_us)
+            && self.slots.cluster.is_trusted(worker.now.mono_us)
         {
             return if command.in_cluster { None } else { refuse_in_cluster(self, command, args) };
         }
         let queue = session.multi.as_ref().filter(|_| command.spec.name == "exec");
-        if !self.cluster.is_trusted(worker.now.mono_us) {
+        if !self.slots.cluster.is_trusted(worker.now.mono_us) {
             let about = About::of(session, queue, command, args);
             let whole = whole_slot(&session.info, queue, command, args);
             if (!about.names.is_empty() && !about.channels) || whole.is_some() {
@@ -225,8 +225,10 @@ impl Node {
         client: &ClientInfo,
         channel: &[u8],
     ) -> Option<CommandError> {
-        let routes = worker.routes.as_deref().filter(|_| self.shard_group.is_on())?;
-        if client.is_router.load(Relaxed) || (!self.ha.is_replica() && self.cluster.has_slots()) {
+        let routes = worker.routes.as_deref().filter(|_| self.slots.shard_group.is_on())?;
+        if client.is_router.load(Relaxed)
+            || (!self.ha.is_replica() && self.slots.cluster.has_slots())
+        {
             return None;
         }
         let query = Query { tls: self.clients.uses_tls(client), ..Query::default() };

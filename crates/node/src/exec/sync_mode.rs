@@ -123,7 +123,7 @@ impl Node {
                 hold(Hold::Unconfirmed)
             }
             (_, Access::Refuse | Access::ServeReads) => {
-                let error = self.ha.sync_refusal_for_client(self.cluster.is_on());
+                let error = self.ha.sync_refusal_for_client(self.slots.cluster.is_on());
                 Some(Admission::Refuse(CommandError::owned(error)))
             }
         }
@@ -140,26 +140,18 @@ impl Node {
         let is_needed = match command.spec.name {
             "replicaof" | "slaveof" => {
                 !args.is(1, "no")
-                    && !self.cluster.is_on()
+                    && !self.slots.cluster.is_on()
                     && !self.ha().is_own_sentinel(session.id())
             }
             "failover" => args.iter().any(|word| word.eq_ignore_ascii_case(b"force")),
             "cluster|setslot" => {
-                args.is(3, "importing") || args.is(3, "migrating") || self.changes_own_slots(args)
+                args.is(3, "importing")
+                    || args.is(3, "migrating")
+                    || self.slots.changes_own_slots(args)
             }
             _ => false,
         };
         is_needed && self.ha().suspend_sync()
-    }
-
-    /// Whether `CLUSTER SETSLOT slot NODE id` gives this node a slot, or takes one from it.
-    fn changes_own_slots(&self, args: &Args<'_>) -> bool {
-        let slot = stdx::parse_u64(args.at(2)).and_then(|slot| u16::try_from(slot).ok());
-        let slot = slot.filter(|slot| *slot < cluster::SLOTS && args.is(3, "node"));
-        slot.zip(self.cluster.routes()).is_some_and(|(slot, routes)| {
-            let me = self.drive_cluster(|machine, _| machine.myid());
-            routes.is_mine(slot) != (args.get(4) == Some(me.as_str().as_bytes()))
-        })
     }
 
     /// A master that may yet serve caches a router's script, and only then refuses SCRIPT LOAD. Routers of every release reload

@@ -189,7 +189,7 @@ impl DataPlane for Node {
     }
 
     fn is_cluster(&self) -> bool {
-        self.cluster.is_on()
+        self.slots.cluster.is_on()
     }
 
     fn with_cluster(
@@ -197,7 +197,7 @@ impl DataPlane for Node {
         has_outputs: bool,
         call: &mut dyn FnMut(&mut cluster::Cluster, cluster::Now),
     ) {
-        if has_outputs { self.call_cluster(call) } else { self.drive_cluster(call) }
+        if has_outputs { self.slots.call_cluster(call) } else { self.slots.drive_cluster(call) }
     }
 }
 

@@ -1,5 +1,6 @@
 //! What happens to the data and the clients when this node changes its role or shuts down.
 
+mod cluster;
 pub(crate) mod data_plane;
 pub(crate) mod digest_marker;
 pub(crate) mod forward;

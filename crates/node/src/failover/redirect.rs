@@ -11,24 +11,10 @@ use crate::Node;
 use crate::clients::info::ClientInfo;
 use crate::exec::block::{Blocked, WaitFor};
 use crate::routed::NOT_MASTER;
-use commands::{CommandError, Flags};
+use commands::Flags;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Node {
-    /// `HELLO 2 EXPECT id,id`: whether this node has one of these run IDs, node IDs or cluster node IDs. A router asks before it sends
-    /// a client's password, so it needs no login and reveals no ID.
-    pub fn confirm_identity(&self, ids: &[u8]) -> Result<(), CommandError> {
-        let node_id = self.ha.role().ask(|role| role.identity().node.clone());
-        let cluster_id =
-            self.cluster.is_on().then(|| self.drive_cluster(|machine, _| machine.myid()));
-        let own = [&*self.base.run_id, &*node_id, cluster_id.as_ref().map_or("", |id| id.as_str())];
-        let is_own = |id: &[u8]| !id.is_empty() && own.iter().any(|own| own.as_bytes() == id);
-        match ids.split(|&byte| byte == b',').any(is_own) {
-            true => Ok(()),
-            false => Err(CommandError::new("WRONGNODE This node has none of the expected IDs.")),
-        }
-    }
-
     /// Whether the blocked client is a router.
     pub(crate) fn is_router(&self, blocked: &Blocked) -> bool {
         self.clients.get(blocked.client).is_some_and(|client| client.is_router.load(Relaxed))
@@ -39,7 +25,10 @@ impl Node {
     /// Source: valkey 8.0 `server.c:processCommand`.
     #[inline]
     pub(crate) fn send_to_master(&self, client: &ClientInfo, flags: Flags) -> Option<String> {
-        if !client.capa_redirect.load(Relaxed) || !self.ha.is_replica() || self.cluster.is_on() {
+        if !client.capa_redirect.load(Relaxed)
+            || !self.ha.is_replica()
+            || self.slots.cluster.is_on()
+        {
             return None;
         }
         let reads = flags.contains(Flags::READONLY) && !client.readonly.load(Relaxed);

@@ -9,23 +9,20 @@
 
 use crate::base::lock;
 use crate::base::mailbox::Message;
-use crate::exec::block::WaitFor;
-use crate::exec::connection::BlockedOn;
-use crate::messages::pubsub::Topic;
+use crate::clients::info::ClientInfo;
+use crate::slots::Slots;
 use crate::slots::slot_stats::SlotStats;
-use crate::{Node, Session};
 use arc_swap::ArcSwapOption;
 use cluster::{
-    Cluster, ConnId, EndpointType, Facts, FollowWhy, NodeId, Now, Options, Output, PersistToken,
-    Query, Refused, Routes,
+    Cluster, ConnId, EndpointType, Facts, NodeId, Now, Options, Output, PersistToken, Routes,
 };
+use commands::CommandError;
 use config::{ClusterEndpointType, Config};
-use ha::{Cause, DataPlane};
-use keyspace::{StripeMask, key_hash_slot};
-use replication::Whom;
-use role::{Endpoint, Input};
+use ha::DataPlane;
+use resp::Args;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
@@ -130,6 +127,33 @@ impl ClusterSide {
     pub(crate) fn connections(&self) -> u64 {
         if self.is_on() { (self.lock().known_nodes() as u64 - 1) * 2 } else { 0 }
     }
+
+    /// The order to follow a master with this number has been carried out.
+    pub(crate) fn note_followed(&self, order: u64) {
+        self.followed.store(order, Ordering::Release);
+    }
+
+    /// This pause of writes is in force for a handover; 0 for none.
+    pub(crate) fn note_pause(&self, pause: u64) {
+        self.paused.store(pause, Ordering::Release);
+    }
+
+    /// Holds a client's reply until [`Slots::cluster_saved`] reports this token.
+    pub(crate) fn hold_reply(
+        &self,
+        token: PersistToken,
+        client: &ClientInfo,
+        ticket: u64,
+        text: String,
+    ) {
+        lock(&self.held).push(Held {
+            token,
+            client: client.id,
+            worker: client.worker(),
+            ticket,
+            text,
+        });
+    }
 }
 
 /// The port of the bus.
@@ -184,7 +208,7 @@ pub(crate) fn endpoint_type(config: &Config) -> EndpointType {
     }
 }
 
-impl Node {
+impl Slots {
     /// Calls the machine, publishes what has changed, and wakes the driver. Held may be any stripes, but
     /// neither the replication machines nor anything behind them.
     pub fn call_cluster<T>(&self, call: impl FnOnce(&mut Cluster, Now) -> T) -> T {
@@ -193,25 +217,6 @@ impl Node {
             wake();
         }
         result
-    }
-
-    /// Calls the machine for a client that orders a change. What counts only once it is on disk is
-    /// confirmed then, so that the client finds what it ordered: nothing is returned, and the text of the
-    /// reply comes by message.
-    pub(crate) fn order_cluster(
-        &self,
-        session: &mut Session,
-        call: impl FnOnce(&mut Cluster, Now) -> Result<String, Refused>,
-    ) -> Result<Option<String>, Refused> {
-        self.call_cluster(|machine, now| {
-            let text = call(machine, now)?;
-            let Some(token) = machine.unsaved() else { return Ok(Some(text)) };
-            let ticket = self.blocking.new_ticket();
-            session.block(ticket, BlockedOn::StateFile);
-            let (client, worker) = (session.id(), session.info.worker());
-            lock(&self.cluster.held).push(Held { token, client, worker, ticket, text });
-            Ok(None)
-        })
     }
 
     /// The file's state with this token, or a later one, is on disk, or could not be written. The driver
@@ -238,7 +243,7 @@ impl Node {
         }
     }
 
-    /// As [`Node::call_cluster`], for the driver itself.
+    /// As [`Slots::call_cluster`], for the driver itself.
     pub fn drive_cluster<T>(&self, call: impl FnOnce(&mut Cluster, Now) -> T) -> T {
         let mut machine = self.cluster.lock();
         // The time is read under the lock, so that it never runs backwards for the machine.
@@ -269,11 +274,11 @@ impl Node {
     pub fn cluster_facts(&self) -> Facts {
         // The pause first: from then on the offset stands still.
         let paused = self.cluster.paused.load(Ordering::Acquire);
-        let repl_offset = self.log.offset();
+        let repl_offset = self.base.log.offset();
         // Before the state of the link that it is about.
         let followed = self.cluster.followed.load(Ordering::Acquire);
         let paused = (paused != 0).then_some(paused);
-        let facts = self.ha.repl().link().cluster_facts(
+        let facts = self.base.ha.repl().link().cluster_facts(
             self.base.now().mono(),
             repl_offset,
             followed,
@@ -290,7 +295,7 @@ impl Node {
         if self.cluster.published.load(Ordering::Relaxed) == version {
             return;
         }
-        if !machine.is_replica() && self.ha.is_replica() {
+        if !machine.is_replica() && self.base.ha.is_replica() {
             // What it took over it serves when the data side leads: the driver comes back then.
             return;
         }
@@ -305,7 +310,7 @@ impl Node {
         let routes = Arc::new(routes);
         let old = self.cluster.routes.swap(Some(Arc::clone(&routes)));
         self.cluster.slot_stats.note_routes(old.as_deref(), &routes);
-        self.ha.role().next_era();
+        self.base.ha.role().next_era();
         old.iter().for_each(|old| self.follow_ownership(old, &routes));
         if old.is_some_and(|old| old.any_held()) {
             // Somebody may wait to hear where its slots are now.
@@ -329,75 +334,6 @@ impl Node {
 
     // ---- what the machine wants of the data ----------------------------------------------
 
-    /// Follows the master that the cluster gives this node; `order`, `foreign` and `why` are of
-    /// [`Output::Follow`].
-    pub fn follow_in_cluster(
-        &self,
-        ip: &str,
-        port: u16,
-        order: u64,
-        foreign: bool,
-        why: FollowWhy,
-    ) {
-        let mut stripes = self.lock_all();
-        let whom = match why {
-            _ if foreign => Whom::Foreign,
-            FollowWhy::Ordered => Whom::Named,
-            FollowWhy::Heir => Whom::Heir,
-            FollowWhy::Same => Whom::Same,
-        };
-        let input = Input::ReplicaOf(Endpoint { host: ip.to_owned(), port });
-        self.ha()
-            .change_role(input, Cause { who: "cluster", whom, stripes: Some(&mut *stripes) })
-            .expect("a cluster node runs no FAILOVER");
-        self.cluster.followed.store(order, Ordering::Release);
-    }
-
-    /// Is a master in the cluster from now on, and serves its slots.
-    pub fn lead_in_cluster(&self) {
-        {
-            let _held = self.keyspace.hold(self.keyspace.all());
-            self.ha().become_master();
-        }
-        self.drive_cluster(|_, _| {});
-    }
-
-    /// Holds writes back for a handover. When this returns, the log's end stands still.
-    pub fn pause_for_handover(&self, pause: u64, ms: u64) {
-        let _held = self.keyspace.hold(self.keyspace.all());
-        self.ha().role_input(Input::ClusterPause(ms));
-        self.ha.repl().master().hold_pings(true);
-        self.cluster.paused.store(pause, Ordering::Release);
-    }
-
-    /// The handover is over.
-    pub fn resume_after_handover(&self) {
-        self.cluster.paused.store(0, Ordering::Release);
-        self.ha.repl().master().hold_pings(false);
-        self.ha().role_input(Input::ClusterResume);
-    }
-
-    /// Slots belong to somebody else: nobody is told of their shard channels here any more, and, if
-    /// this node stays a master, their keys go. Of many keys that takes long: `between` is called between two
-    /// steps, with no stripe in hand.
-    pub fn slots_lost(&self, slots: &[u16], delete: bool, between: &mut dyn FnMut()) {
-        let set: cluster::SlotSet = slots.iter().copied().collect();
-        let lost = |name: &[u8]| set.contains(key_hash_slot(name));
-        let channels = self.messages.pubsub.channels(Topic::Shard, None);
-        for channel in channels.into_iter().filter(|channel| lost(channel)) {
-            for client in self.messages.pubsub.close_shard_channel(&channel) {
-                let channel = channel.clone();
-                self.base.tell_worker(
-                    client.worker(),
-                    Message::LeaveShard { client: client.id, channel },
-                );
-            }
-        }
-        if delete && !self.ha.is_replica() {
-            slots.iter().for_each(|slot| self.delete_slot(*slot, between));
-        }
-    }
-
     /// The oldest [`Output::SlotsLost`] with `delete` has been carried out.
     pub fn slots_emptied(&self) {
         crate::base::lock(&self.cluster.emptying).pop_front();
@@ -408,64 +344,10 @@ impl Node {
         crate::base::lock(&self.cluster.emptying).iter().any(|slots| slots.contains(&slot))
     }
 
-    /// Ends the waits of those whose keys are served elsewhere by now.
-    /// Source: redis 7.0 `cluster.c:clusterRedirectBlockedClientIfNeeded`.
-    pub fn redirect_blocked(&self) {
-        let Some(routes) = self.cluster.routes().filter(|_| !self.blocking.is_empty()) else {
-            return;
-        };
-        for blocked in self.blocking.all() {
-            let WaitFor::Keys { command, block, .. } = &blocked.what else { continue };
-            let Some(slot) = block.keys.first().map(|key| key_hash_slot(key)) else { continue };
-            if !routes.down && routes.moving(slot) {
-                continue;
-            }
-            let Some(client) = self.clients.get(blocked.client) else { continue };
-            let query = Query {
-                readonly: client.readonly.load(Ordering::Relaxed),
-                reads_only: !command.spec.flags.contains(commands::Flags::WRITE),
-                tls: self.clients.uses_tls(&client),
-                ..Query::default()
-            };
-            // What it waits for would be written: with the cluster down that does not come.
-            let down = routes.down.then_some(cluster::Redirect::DownState);
-            let decision = down.map_or_else(
-                || routes.decide([slot], query, cluster::Keys::default),
-                cluster::Decision::Refuse,
-            );
-            if let cluster::Decision::Refuse(redirect) = decision {
-                self.end_wait_with(&blocked, &self.redirection(&routes, &client, redirect));
-            }
-        }
-    }
-
-    /// Where somebody has to go whose wait ends because a key has left with its slot.
-    pub(crate) fn redirect_served(
-        &self,
-        worker: &crate::Worker,
-        keys: &keyspace::Keys<'_>,
-        blocked: &crate::exec::block::Blocked,
-    ) -> Option<commands::CommandError> {
-        let routes = worker.routes.as_deref().filter(|routes| routes.any_moving())?;
-        let WaitFor::Keys { block, .. } = &blocked.what else { return None };
-        let missing = block.keys.iter().filter(|key| keys.view(key).is_none()).count();
-        let client =
-            self.clients.get(blocked.client).filter(|_| block.on_removal && missing > 0)?;
-        let found = cluster::Keys { here: block.keys.len() - missing, missing };
-        // Who waits for a slot that is on its way here has said ASKING.
-        let query = Query { asking: true, tls: self.clients.uses_tls(&client), ..Query::default() };
-        let slots = block.keys.iter().map(|key| key_hash_slot(key));
-        match routes.decide(slots, query, || found) {
-            cluster::Decision::Refuse(redirect) => {
-                Some(self.redirection(routes, &client, redirect))
-            }
-            cluster::Decision::Serve => None,
-        }
-    }
-
     /// How many keys a slot has here, in all databases.
     pub(crate) fn keys_in_slot(&self, keys: &mut keyspace::Keys<'_>, slot: u16) -> u64 {
-        let (stripe, databases) = (self.keyspace.stripe_of_slot(slot), self.keyspace.databases());
+        let (stripe, databases) =
+            (self.base.keyspace.stripe_of_slot(slot), self.base.keyspace.databases());
         let count = |data: &mut keyspace::StripeData| {
             (0..databases).map(|db| data.db(db).slot_len(slot) as u64).sum()
         };
@@ -479,7 +361,8 @@ impl Node {
             // A small file is loaded before the bus has published anything.
             self.drive_cluster(|_, _| {});
         }
-        let Some(routes) = self.cluster.routes().filter(|_| self.keyspace.key_count() > 0) else {
+        let Some(routes) = self.cluster.routes().filter(|_| self.base.keyspace.key_count() > 0)
+        else {
             return false;
         };
         let mut keys = self.base.all_keys();
@@ -488,33 +371,37 @@ impl Node {
         slots.all(|slot| self.keys_in_slot(&mut keys, slot) == 0)
     }
 
-    /// Deletes a slot's keys, some at a time.
-    fn delete_slot(&self, slot: u16, between: &mut dyn FnMut()) {
-        const AT_ONCE: usize = 64;
-        let stripe = self.keyspace.stripe_of_slot(slot);
-        let lazy = self.base.settings.load().config.lazyfree_lazy_server_del;
-        for db in 0..self.keyspace.databases() {
-            let mut more = true;
-            while more {
-                let mut held = self.keyspace.hold(StripeMask::of(stripe));
-                if self.ha.is_replica() || self.cluster.routes().is_some_and(|r| r.is_mine(slot)) {
-                    // The data are the new master's from now on, or the slot has come back.
-                    return;
-                }
-                if held.stripe(stripe).db(db).slot_len(slot) == 0 {
-                    break;
-                }
-                if self.ha.in_sync().is_on() && self.cluster.lock().keeps_keys(slot) {
-                    return;
-                }
-                let mut gone = Vec::new();
-                more = held.stripe(stripe).remove_slot_step(db, slot, AT_ONCE, &mut gone);
-                self.log_leftovers(db, slot, &gone, lazy);
-                drop(held);
-                self.storage.free(gone, Vec::new());
-                self.storage.wake_streams(usize::MAX);
-                between();
-            }
+    /// Whether `CLUSTER SETSLOT slot NODE id` gives this node a slot, or takes one from it.
+    pub(crate) fn changes_own_slots(&self, args: &Args<'_>) -> bool {
+        let slot = stdx::parse_u64(args.at(2)).and_then(|slot| u16::try_from(slot).ok());
+        let slot = slot.filter(|slot| *slot < cluster::SLOTS && args.is(3, "node"));
+        slot.zip(self.cluster.routes()).is_some_and(|(slot, routes)| {
+            let me = self.drive_cluster(|machine, _| machine.myid());
+            routes.is_mine(slot) != (args.get(4) == Some(me.as_str().as_bytes()))
+        })
+    }
+
+    /// In a cluster: this node's shard ID and the fields of CLUSTER INFO.
+    pub fn cluster_summary(&self) -> Option<(String, resp::info::Fields)> {
+        let exceeded = self.cluster.links_exceeded.load(Relaxed);
+        self.cluster.is_on().then(|| {
+            self.call_cluster(|machine, _| {
+                (machine.my_shard().as_str().to_owned(), machine.info(exceeded))
+            })
+        })
+    }
+
+    /// `HELLO 2 EXPECT id,id`: whether this node has one of these run IDs, node IDs or cluster node IDs. A router asks before it sends
+    /// a client's password, so it needs no login and reveals no ID.
+    pub fn confirm_identity(&self, ids: &[u8]) -> Result<(), CommandError> {
+        let node_id = self.base.ha.role().ask(|role| role.identity().node.clone());
+        let cluster_id =
+            self.cluster.is_on().then(|| self.drive_cluster(|machine, _| machine.myid()));
+        let own = [&*self.base.run_id, &*node_id, cluster_id.as_ref().map_or("", |id| id.as_str())];
+        let is_own = |id: &[u8]| !id.is_empty() && own.iter().any(|own| own.as_bytes() == id);
+        match ids.split(|&byte| byte == b',').any(is_own) {
+            true => Ok(()),
+            false => Err(CommandError::new("WRONGNODE This node has none of the expected IDs.")),
         }
     }
 }

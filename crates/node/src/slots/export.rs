@@ -8,17 +8,20 @@
 //! Rejected: a connection that belongs to the move, as a replica's does. It would need a place among
 //! replicas, where it would be counted as one.
 
-use crate::Node;
-use crate::base::lock;
+use crate::base::{Base, lock};
+use crate::slots::Slots;
 use cluster::{NodeId, SlotSet};
-use commands::keys_of;
 use commands::numbered::flushed_by_prefix;
+use commands::{CommandSpec, keys_of};
 use keyspace::{Database, key_hash_slot};
 use replication::Cursor;
 use resp::{Args, Decoded, Decoder, Limits};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use stdx::MonoMs;
+
+/// Finds the spec of a command in the log.
+pub(crate) type FindSpec<'a> = &'a dyn Fn(&Args<'_>) -> Option<&'static CommandSpec>;
 
 /// Bytes of the log that one request looks through, about: the worker's other connections wait meanwhile.
 const LOOK_BYTES: usize = 64 << 10;
@@ -122,9 +125,9 @@ impl Export {
     }
 
     /// The next bytes.
-    fn read(&self, node: &Node) -> Result<Piece, String> {
+    fn read(&self, base: &Base, find: FindSpec<'_>) -> Result<Piece, String> {
         let mut state = lock(&self.state);
-        state.last_read = node.base.host.now().mono();
+        state.last_read = base.host.now().mono();
         if let Some(why) = &state.ended {
             return Err(why.clone());
         }
@@ -140,7 +143,7 @@ impl Export {
             return Ok(Piece { offset: None, lag: i64::MAX as u64, bytes });
         }
         let Some(log) = &mut state.log else { return Err("there is no log to read".into()) };
-        let piece = log.read(node, &self.slots);
+        let piece = log.read(base, find, &self.slots);
         if let Err(why) = &piece {
             state.ended = Some(why.clone());
         }
@@ -163,23 +166,23 @@ impl LogFilter {
         LogFilter { cursor, decoder: Decoder::new(), unread: Vec::new(), found: Vec::new() }
     }
 
-    fn read(&mut self, node: &Node, slots: &SlotSet) -> Result<Piece, String> {
+    fn read(&mut self, base: &Base, find: FindSpec<'_>, slots: &SlotSet) -> Result<Piece, String> {
         if self.found.len() < PIECE_BYTES {
-            self.look(node, slots)?;
+            self.look(base, find, slots)?;
         }
         let rest = self.found.split_off(self.found.len().min(PIECE_BYTES));
         let bytes = std::mem::replace(&mut self.found, rest);
         let at = self.cursor.position().ok_or(LOST)? - self.unread.len() as u64;
         // What was looked through counts when all that was found in it is on its way.
         let offset = if self.found.is_empty() { at } else { 0 };
-        let lag = node.log.offset().saturating_sub(at) + self.found.len() as u64;
+        let lag = base.log.offset().saturating_sub(at) + self.found.len() as u64;
         Ok(Piece { offset: Some(offset), lag, bytes })
     }
 
-    fn look(&mut self, node: &Node, slots: &SlotSet) -> Result<(), String> {
+    fn look(&mut self, base: &Base, find: FindSpec<'_>, slots: &SlotSet) -> Result<(), String> {
         let (mut chunks, mut taken) = (Vec::new(), 0);
         while taken < LOOK_BYTES {
-            let count = node.log.read(&mut self.cursor, LOOK_BYTES, &mut chunks);
+            let count = base.log.read(&mut self.cursor, LOOK_BYTES, &mut chunks);
             let count = count.map_err(|_| LOST)?;
             if count == 0 {
                 break;
@@ -197,7 +200,7 @@ impl LogFilter {
                 Decoded::Nothing { consumed } => start += consumed,
                 Decoded::Request { consumed } => {
                     let bytes = &rest[..consumed];
-                    if is_about(node, slots, &self.decoder.args(bytes))? {
+                    if is_about(find, slots, &self.decoder.args(bytes))? {
                         self.found.extend_from_slice(bytes);
                     }
                     start += consumed;
@@ -213,42 +216,42 @@ const LOST: &str = "the replication log no longer covers the requested offset";
 
 /// Whether a command of the log is for whoever copies these slots. Transactions are taken apart: nobody
 /// looks at the copy before it is whole.
-fn is_about(node: &Node, slots: &SlotSet, args: &Args<'_>) -> Result<bool, String> {
+fn is_about(find: FindSpec<'_>, slots: &SlotSet, args: &Args<'_>) -> Result<bool, String> {
     if args.is(0, "select") {
         return Ok(true);
     }
-    let command = node.prepare_logged(0, args).command.ok_or("the log has an unknown command")?;
-    if matches!(command.spec.name, "flushall" | "flushdb") {
+    let spec = find(args).ok_or("the log has an unknown command")?;
+    if matches!(spec.name, "flushall" | "flushdb") {
         let slot = flushed_by_prefix(args).and_then(|number| Database::Pinned(number).slot());
         return slot.map(|slot| slots.contains(slot)).ok_or("the source was flushed".into());
     }
-    if command.spec.group == commands::Group::Pubsub {
+    if spec.group == commands::Group::Pubsub {
         return Ok(false);
     }
-    let keys = keys_of(command.spec, args).unwrap_or_default();
+    let keys = keys_of(spec, args).unwrap_or_default();
     // All keys of a command lie in one slot.
     Ok(keys.first().is_some_and(|&(at, _)| slots.contains(key_hash_slot(args.at(at)))))
 }
 
 /// All copies that others make of this node's slots.
 #[derive(Default)]
-pub struct Exports(Mutex<BTreeMap<NodeId, Arc<Export>>>);
+pub(super) struct Exports(Mutex<BTreeMap<NodeId, Arc<Export>>>);
 
-impl Node {
-    /// Another node begins to copy these slots.
-    pub(crate) fn begin_export(&self, id: NodeId, slots: SlotSet) {
+impl Slots {
+    /// Another node begins to copy these slots. The caller has the snapshot made.
+    pub(crate) fn begin_export(&self, id: NodeId, slots: SlotSet) -> Arc<Export> {
         let state = State { last_read: self.base.host.now().mono(), ..State::default() };
         let export = Arc::new(Export { id, slots, state: Mutex::new(state) });
         if let Some(old) = lock(&self.exports.0).insert(id, Arc::clone(&export)) {
             old.end("the migration was restarted");
         }
-        self.data_host().export_slots(export);
+        export
     }
 
     /// The next bytes of a copy.
-    pub(crate) fn read_export(&self, id: &NodeId) -> Result<Piece, String> {
+    pub(crate) fn read_export(&self, id: &NodeId, find: FindSpec<'_>) -> Result<Piece, String> {
         let export = lock(&self.exports.0).get(id).cloned();
-        export.ok_or_else(|| "no such slot export".to_string())?.read(self)
+        export.ok_or_else(|| "no such slot export".to_string())?.read(&self.base, find)
     }
 
     /// Ends a copy; false if there is none.

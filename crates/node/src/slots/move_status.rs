@@ -1,7 +1,7 @@
 //! The status of atomic slot migrations, for CLUSTER MIGRATION STATUS.
 
-use crate::Node;
 use crate::base::lock;
+use crate::slots::Slots;
 use cluster::{NodeId, SlotSet};
 use role::Writes;
 use std::collections::VecDeque;
@@ -14,12 +14,21 @@ const KEPT: usize = 64;
 /// The state of a move that the target has not begun yet.
 pub const OFFERED: &str = "offered";
 
-impl Node {
+impl Slots {
     /// Whether this node may give or take slots. A handover is a write on both sides: a master that accepts none may
     /// lack data that its replicas have, or be about to be replaced by one.
     pub fn may_hand_over_slots(&self) -> bool {
-        self.ha.role().writes() == Writes::Serve
+        self.base.ha.role().writes() == Writes::Serve
             && self.cluster.routes().is_some_and(|routes| !routes.down)
+    }
+
+    /// A database was emptied, whose stripes are held still: copies that lack keys must not replace their originals.
+    #[cold]
+    pub(crate) fn spoil_imports(&self) {
+        for open in self.moves.list(None).iter().filter(|one| one.import && one.ended.is_none()) {
+            self.moves.update(&open.id, |one| one.error = "the target was flushed".into());
+            self.call_cluster(|machine, now| machine.stop_import(now, &open.id));
+        }
     }
 }
 /// How long the target may take to begin, in ms.

@@ -14,12 +14,12 @@ mod copies;
 pub use copies::fuzz_copies;
 pub(crate) use copies::{Copies, Markers};
 
-use crate::Node;
+use crate::slots::Slots;
 use cluster::{Routes, SLOTS, SlotSet};
 use keyspace::{StripeMask, key_hash_slot};
 use replication::{AppendRecord, Part, Targets};
 
-impl Node {
+impl Slots {
     /// Whether this is a master, and the key is another master's. A replica goes by its [`Copies`] instead.
     #[inline]
     pub(crate) fn is_foreign(&self, key: &[u8]) -> bool {
@@ -29,16 +29,16 @@ impl Node {
 
     /// Logs one of the [`Markers`]. A stripe is held.
     pub(crate) fn log_copies_marker(&self, commands: &[u8]) {
-        if self.log.wants_stream() && !self.ha.is_replica() {
+        if self.base.log.wants_stream() && !self.base.ha.is_replica() {
             let part = Part { db: None, commands, count: 1, targets: Targets::REPLICAS };
-            self.log.append(&AppendRecord::new(&[part]));
+            self.base.log.append(&AppendRecord::new(&[part]));
         }
     }
 
     /// Runs `write`, which logs writes to copies and takes its own stripes.
     pub(crate) fn write_copies<T>(&self, markers: &Markers, write: impl FnOnce() -> T) -> T {
         let log = |marker| {
-            let _held = self.keyspace.hold(StripeMask::of(0));
+            let _held = self.base.keyspace.hold(StripeMask::of(0));
             self.log_copies_marker(marker);
         };
         log(&markers.begin);
@@ -66,7 +66,14 @@ impl Node {
             self.routed.replay.routers.renew_wait(self.base.now().mono());
             let was_away = |slot| !old.is_of_shard(slot) && old.place(slot).is_some();
             let gained = (0..SLOTS).filter(|&slot| was_away(slot) && new.is_mine(slot));
-            self.log.mark_gained(&SlotSet::from_iter(gained).ranges());
+            self.base.log.mark_gained(&SlotSet::from_iter(gained).ranges());
         }
+    }
+
+    pub(crate) fn log_as_copies(&self, slot: u16, log: impl FnOnce()) {
+        let markers = Markers::new([(slot, slot)]);
+        self.log_copies_marker(&markers.begin);
+        log();
+        self.log_copies_marker(&markers.end);
     }
 }

@@ -1,7 +1,5 @@
 //! What the commands for each slot of a cluster node cost, for CLUSTER SLOT-STATS. As in Valkey 8.0.
 
-use crate::Session;
-use crate::exec::registry::CommandRef;
 use cluster::Routes;
 use commands::{CommandSpec, keys_of};
 use keyspace::key_hash_slot;
@@ -68,24 +66,7 @@ impl SlotStats {
 /// A slot, and the bytes of the request about it.
 pub(crate) type Asked = (u16, usize);
 
-/// What a connection is about to ask; `None` if it is about no slot, or costs are not counted.
-pub(crate) fn asked(
-    session: &Session,
-    command: Option<CommandRef>,
-    args: &Args<'_>,
-) -> Option<Asked> {
-    let spec = command?.spec;
-    if spec.name == "exec" {
-        // All its keys are in one slot, or it is refused.
-        let queue = &session.multi.as_ref()?.queue;
-        let slot = queue.iter().find_map(|(entry, args)| slot_of(entry.spec, &args.as_args()))?;
-        let queued = queue.iter().map(|(_, args)| args.as_args().encoded_len());
-        return Some((slot, args.encoded_len() + queued.sum::<usize>()));
-    }
-    if session.multi.is_some() { None } else { Some((slot_of(spec, args)?, args.encoded_len())) }
-}
-
-fn slot_of(spec: &CommandSpec, args: &Args<'_>) -> Option<u16> {
+pub(crate) fn slot_of(spec: &CommandSpec, args: &Args<'_>) -> Option<u16> {
     if spec.keys.is_empty() {
         return None;
     }

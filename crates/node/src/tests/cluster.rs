@@ -35,7 +35,7 @@ pub(super) fn kit(conf: &str) -> Kit {
     if machine.is_replica() {
         kit.node.follow_in_cluster("10.0.0.2", 7001, 1, false, cluster::FollowWhy::Same);
     }
-    kit.node.cluster.install(machine, Box::new(|| {}));
+    kit.node.slots.cluster.install(machine, Box::new(|| {}));
     hear_the_other(&kit);
     // A master that starts serves after two seconds, if most masters can be heard.
     (0..25).for_each(|_| tick(&mut kit));
@@ -61,7 +61,7 @@ fn hear_the_other(kit: &Kit) {
     };
     let body = Body::Heartbeat { beat: Beat::Ping, gossip: Vec::new(), extensions: Vec::new() };
     let (conn, bytes) = (ConnId(1), encode(&header, &body));
-    kit.node.drive_cluster(|machine, now| {
+    kit.node.slots.drive_cluster(|machine, now| {
         let [peer, local] = [[10, 0, 0, 2], [10, 0, 0, 1]].map(IpAddr::from);
         machine.handle_input(now, Input::Accepted { conn, peer, local });
         machine.handle_input(now, Input::Received { conn, bytes: &bytes });
@@ -71,14 +71,14 @@ fn hear_the_other(kit: &Kit) {
 /// A tenth of a second; the disk takes everything at once, and the data do what they are told.
 pub(super) fn tick(kit: &mut Kit) {
     kit.advance(100);
-    kit.node.drive_cluster(|machine, now| machine.handle_timeout(now));
-    while let Some(output) = kit.node.next_cluster_output() {
+    kit.node.slots.drive_cluster(|machine, now| machine.handle_timeout(now));
+    while let Some(output) = kit.node.slots.next_cluster_output() {
         match output {
             Output::Persist { token, .. } => {
-                kit.node.drive_cluster(|machine, now| {
+                kit.node.slots.drive_cluster(|machine, now| {
                     machine.handle_input(now, Input::Persisted { token });
                 });
-                kit.node.cluster_saved(token, None);
+                kit.node.slots.cluster_saved(token, None);
             }
             Output::SlotsLost { slots, delete } => kit.node.slots_lost(&slots, delete, &mut || {}),
             Output::Lead => kit.node.lead_in_cluster(),

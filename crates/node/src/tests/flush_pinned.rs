@@ -21,7 +21,7 @@ impl Shard {
     fn new(is_managed: bool) -> Shard {
         let mut kit = kit(TWO);
         if is_managed {
-            kit.node.shard_group.start([0].into(), "0".into());
+            kit.node.slots.shard_group.start([0].into(), "0".into());
         }
         let slot_of = |number| Database::Pinned(number).slot().expect("it is pinned");
         let number = (1..).find(|number| slot_of(*number) < 8192).expect("half of them");
@@ -116,7 +116,13 @@ fn a_migration_passes_it_on_with_its_slot_and_survives_it_otherwise() {
     shard.kit.line_of(&mut shard.router, "flushdb");
     let [own, other] = moves.map(|(id, _)| {
         let id = cluster::NodeId::parse(id.as_bytes()).expect("a name");
-        shard.kit.node.read_export(&id).expect("it goes on").bytes
+        shard
+            .kit
+            .node
+            .slots
+            .read_export(&id, &|args| Some(shard.kit.node.prepare_logged(0, args).command?.spec))
+            .expect("it goes on")
+            .bytes
     });
     assert!(!readable(&other).contains("FLUSHDB"));
 

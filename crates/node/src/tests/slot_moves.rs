@@ -166,7 +166,7 @@ fn what_people_order_and_see() {
     assert!(shown.contains("$9 operation $7 migrate $5 state $7 copying"), "{shown}");
     kit.check(&[(&format!("cluster migration cancel id {MOVE}"), ":1")]);
     let id = NodeId::parse(MOVE.as_bytes()).expect("a name");
-    assert!(kit.node.moves.is_cancelled(&id));
+    assert!(kit.node.slots.moves.is_cancelled(&id));
     kit.check(&[
         (&format!("cluster syncslots read {MOVE}"), "-ERR no such slot export"),
         (&format!("cluster syncslots end {MOVE}"), "+OK"),

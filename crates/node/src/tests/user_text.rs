@@ -30,7 +30,7 @@ fn check_info(kit: &mut Kit) {
 #[test]
 fn no_directive_adds_a_line() {
     for mut kit in [Kit::default(), kit(TWO)] {
-        let (mut session, is_cluster) = (kit.connect(), kit.node.cluster.is_on());
+        let (mut session, is_cluster) = (kit.connect(), kit.node.slots.cluster.is_on());
         let Value::Array(pairs) = kit.value("config get *") else { panic!("a list") };
         let names = pairs.iter().step_by(2).filter_map(Value::as_str);
         let mut taken = 0;

@@ -116,7 +116,8 @@ impl Node {
             if self.must_not_evict(config, now) {
                 break Outcome::Enough;
             }
-            let victim = match pool.next(&self.memory, settings, now, |key| self.is_in_transit(key))
+            let victim = match pool
+                .next(&self.memory, settings, now, |key| self.slots.is_in_transit(key))
             {
                 Ok(victim) => victim,
                 Err(_) if count > 0 && self.memory.excess(settings) == 0 => break Outcome::Enough,
@@ -157,7 +158,7 @@ impl Node {
         // The latest ones: a database may have become protected since the key was drawn.
         let settings = self.base.settings.load();
         let config = &settings.config;
-        if self.must_not_evict(config, now) || self.is_in_transit(&victim.key) {
+        if self.must_not_evict(config, now) || self.slots.is_in_transit(&victim.key) {
             // Since the look before; under the lock it stays so.
             return 0;
         }

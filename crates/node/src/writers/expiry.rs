@@ -135,7 +135,8 @@ impl Node {
             if !data.has_due(now.0) {
                 return false;
             }
-            let more = data.expire_step(now.0, &|key| self.is_in_transit(key), STEP, &mut removed);
+            let more =
+                data.expire_step(now.0, &|key| self.slots.is_in_transit(key), STEP, &mut removed);
             // The removals go on the log before anybody else can touch the keys.
             self.log_expired(&removed);
             held.hand_on();
@@ -153,8 +154,12 @@ impl Node {
             if !data.has_due_fields(now.0) {
                 return false;
             }
-            let more =
-                data.expire_fields_step(now.0, &|key| self.is_in_transit(key), STEP, &mut removed);
+            let more = data.expire_fields_step(
+                now.0,
+                &|key| self.slots.is_in_transit(key),
+                STEP,
+                &mut removed,
+            );
             // As with keys: on the log before anybody else can touch the hashes.
             self.log_expired_fields(&removed);
             held.hand_on();

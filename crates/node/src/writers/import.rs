@@ -46,7 +46,7 @@ impl ImportApplier {
             return Err("this node has reached maxmemory".into());
         }
         self.buffer.extend_from_slice(bytes);
-        node.write_copies(&Arc::clone(&self.markers), || self.run_buffer(node, worker))?;
+        node.slots.write_copies(&Arc::clone(&self.markers), || self.run_buffer(node, worker))?;
         self.pass_on(node, worker);
         Ok(())
     }
@@ -97,15 +97,4 @@ fn select(node: &Node, session: &mut Session, db: Option<u64>) -> Result<(), Str
     let db = db.filter(|db| *db < node.keyspace.databases() as u64);
     session.select(db.ok_or("the source has more databases")? as usize);
     Ok(())
-}
-
-impl Node {
-    /// A database was emptied, whose stripes are held still: copies that lack keys must not replace their originals.
-    #[cold]
-    pub(crate) fn spoil_imports(&self) {
-        for open in self.moves.list(None).iter().filter(|one| one.import && one.ended.is_none()) {
-            self.moves.update(&open.id, |one| one.error = "the target was flushed".into());
-            self.call_cluster(|machine, now| machine.stop_import(now, &open.id));
-        }
-    }
 }

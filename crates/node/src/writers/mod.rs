@@ -4,4 +4,5 @@ pub(crate) mod apply;
 pub(crate) mod evict;
 pub(crate) mod expiry;
 pub(crate) mod import;
+mod lost_slots;
 pub(crate) mod read_notes;

@@ -65,15 +65,15 @@ fn act(shared: &Arc<Shared>, output: Output) {
             let mut breaks = Breaks::new();
             node.slots_lost(&slots, delete, &mut || breaks.take(node));
             if delete {
-                node.slots_emptied();
+                node.slots.slots_emptied();
             }
         }
         // Behind what is still to be deleted of these slots.
         Output::Import { id, slots, from, ip, port } => {
-            let target = node.call_cluster(|machine, _| machine.myid());
+            let target = node.slots.call_cluster(|machine, _| machine.myid());
             let now = node.base.now().unix();
             // Unless the order came from here, which has told of it already.
-            node.moves().add(SlotMove::new(id, slots.clone(), (from, target), true, now));
+            node.slots.moves.add(SlotMove::new(id, slots.clone(), (from, target), true, now));
             import::spawn(shared, Wanted { id, slots, from, ip, port });
         }
         Output::DropCopy { id, slots } => import::drop_copy(node, &id, &slots),

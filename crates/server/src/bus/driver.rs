@@ -148,7 +148,7 @@ impl Driver {
                     },
                 );
                 let error = result.err().map(|error| error.to_string());
-                node.cluster_saved(token, error.as_deref());
+                node.slots.cluster_saved(token, error.as_deref());
             }
             for conn in self
                 .logins
@@ -159,7 +159,7 @@ impl Driver {
                 self.turn_away(&node, conn);
             }
             self.let_time_pass(&node);
-            node.tend_exports(node.base.now().mono());
+            node.slots.tend_exports(node.base.now().mono());
         }
     }
 
@@ -216,7 +216,7 @@ impl Driver {
 
     fn input(&mut self, node: &Node, input: Input<'_>) {
         let Some(input) = self.check_login(node, input) else { return };
-        let is_handing_over = node.drive_cluster(|machine, now| {
+        let is_handing_over = node.slots.drive_cluster(|machine, now| {
             machine.handle_input(now, input);
             machine.wants_offset()
         });
@@ -228,26 +228,26 @@ impl Driver {
 
     /// Calls the machine when it wants to be called, and when it waits for the data to get somewhere.
     fn let_time_pass(&mut self, node: &Node) {
-        let facts = node.cluster_facts();
+        let facts = node.slots.cluster_facts();
         let moved =
             (facts.repl_offset, facts.paused) != (self.facts.repl_offset, self.facts.paused);
-        let due = node.drive_cluster(|machine, now| {
+        let due = node.slots.drive_cluster(|machine, now| {
             now.mono >= machine.poll_timeout() || (moved && machine.wants_offset())
         });
         if due {
             let trouble = self.watch.trouble(&self.shared);
             let has_disk_error = node.storage.aof.error().is_some();
-            node.drive_cluster(|machine, now| {
+            node.slots.drive_cluster(|machine, now| {
                 machine.set_facts(facts);
                 machine.set_disk_error(has_disk_error);
                 machine.set_trouble(now, trouble);
                 machine.handle_timeout(now);
             });
             self.facts = facts;
-            if node.drive_cluster(|machine, _| machine.wants_offset()) {
+            if node.slots.drive_cluster(|machine, _| machine.wants_offset()) {
                 node.ha().wake_sync();
             }
-            node.trust_routes();
+            node.slots.trust_routes();
         }
     }
 
@@ -255,7 +255,7 @@ impl Driver {
         let version = node.base.settings_version();
         if self.settings_version != version {
             self.settings_version = version;
-            node.cluster_settings_changed();
+            node.slots.cluster_settings_changed();
             let encrypted = node.base.settings().config.tls_cluster;
             self.links.encrypt(encrypted.then(|| Arc::clone(&self.shared.tls)));
         }
@@ -264,11 +264,11 @@ impl Driver {
     /// Shows what waits for connections, and has the blocked clients looked at when routes changed.
     fn publish(&mut self, node: &Node) {
         let waiting = self.links.waiting().map(|(conn, bytes)| (ConnId(conn), bytes)).collect();
-        node.cluster().show_waiting(waiting);
-        let routes = node.cluster().published();
+        node.slots.cluster.show_waiting(waiting);
+        let routes = node.slots.cluster.published();
         if self.routes != routes {
             self.routes = routes;
-            node.shard_group().note_routes();
+            node.slots.shard_group.note_routes();
             node.ha().wake_sync();
             // The thread lives as long as the process.
             let _ = self.orders.send(Order::Routes);
@@ -337,7 +337,7 @@ impl Driver {
     // ---- what is to be done --------------------------------------------------------------
 
     fn carry_out(&mut self, node: &Node) {
-        while let Some(output) = node.next_cluster_output() {
+        while let Some(output) = node.slots.next_cluster_output() {
             self.act(node, output);
         }
     }
@@ -365,7 +365,7 @@ impl Driver {
             Output::SettingsNotice => node.access.group_settings.shards().wake(),
             Output::MoveDeclined { id, why } => {
                 let node = self.node();
-                node.moves().decline(&id, node.base.now().unix(), &why);
+                node.slots.moves.decline(&id, node.base.now().unix(), &why);
             }
             Output::Follow { .. }
             | Output::Lead
@@ -398,7 +398,7 @@ impl Driver {
                 "Closing a cluster bus link: {waiting} bytes are queued, and cluster-link-sendbuf-limit or the free memory allows {limit}"
             );
             crate::log::write(crate::log::WARNING, &line);
-            node.cluster().count_overflowed_link();
+            node.slots.cluster.count_overflowed_link();
             self.close(conn);
             self.happened.push_back(Happened::Closed(conn));
         }
@@ -423,7 +423,7 @@ fn failed(conn: ConnId, error: ConnectError) -> Input<'static> {
 }
 
 fn time_left(node: &Node) -> Duration {
-    node.drive_cluster(|machine, now| {
+    node.slots.drive_cluster(|machine, now| {
         let left = machine.poll_timeout().since(now.mono);
         // A handover goes on as soon as the data are there.
         Duration::from_millis(if machine.wants_offset() { left.min(1) } else { left })

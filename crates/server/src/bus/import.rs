@@ -65,8 +65,8 @@ pub fn spawn(shared: &Arc<Shared>, wanted: Wanted) {
         end(&shared.node, &wanted, result);
     });
     if let Err(error) = spawned {
-        node.moves().end(&id, node.base.now().unix(), Err(&error.to_string()));
-        node.call_cluster(|machine, now| machine.end_import(now, &id));
+        node.slots.moves.end(&id, node.base.now().unix(), Err(&error.to_string()));
+        node.slots.call_cluster(|machine, now| machine.end_import(now, &id));
     }
 }
 
@@ -86,23 +86,23 @@ fn end(node: &Node, wanted: &Wanted, result: Result<(), String>) {
     if let Err(why) = &result {
         crate::log::write(WARNING, &format!("Slot import {id} failed: {why}"));
         // From now on nothing can make them this node's, so the copy can go.
-        node.call_cluster(|machine, now| machine.stop_import(now, id));
+        node.slots.call_cluster(|machine, now| machine.stop_import(now, id));
         delete_copy(node, &wanted.slots);
     } else {
         crate::log::write(NOTICE, &format!("Slot import {id} is complete"));
     }
-    node.call_cluster(|machine, now| machine.end_import(now, id));
+    node.slots.call_cluster(|machine, now| machine.end_import(now, id));
     let result = match &result {
         Ok(()) => Ok(()),
         Err(why) => Err(why.as_str()),
     };
-    node.moves().end(id, node.base.now().unix(), result);
+    node.slots.moves.end(id, node.base.now().unix(), result);
 }
 
 /// Deletes a copy that nobody goes on with.
 pub fn drop_copy(node: &Node, id: &NodeId, slots: &SlotSet) {
     delete_copy(node, slots);
-    node.call_cluster(|machine, now| machine.end_import(now, id));
+    node.slots.call_cluster(|machine, now| machine.end_import(now, id));
 }
 
 fn delete_copy(node: &Node, slots: &SlotSet) {
@@ -165,15 +165,15 @@ impl<'a> Link<'a> {
     }
 
     fn machine<T>(&self, call: impl FnOnce(&mut Cluster, Now) -> T) -> T {
-        self.node().call_cluster(call)
+        self.node().slots.call_cluster(call)
     }
 
     fn state(&self) -> ImportState {
-        self.node().drive_cluster(|machine, _| machine.import_state(&self.wanted.id))
+        self.node().slots.drive_cluster(|machine, _| machine.import_state(&self.wanted.id))
     }
 
     fn say(&self, state: &'static str) {
-        self.node().moves().update(&self.wanted.id, |one| one.state = state);
+        self.node().slots.moves.update(&self.wanted.id, |one| one.state = state);
     }
 
     /// CLUSTER SYNCSLOTS word id …
@@ -188,7 +188,7 @@ impl<'a> Link<'a> {
 
     /// With shards, asks for state that the slots' clients depend on.
     fn ask_shard(&mut self, word: &str) -> Result<Option<Vec<u8>>, String> {
-        if !self.node().shard_group().is_on() {
+        if !self.node().slots.shard_group.is_on() {
             return Ok(None);
         }
         match self.ask(word, &[])? {
@@ -250,7 +250,7 @@ impl<'a> Link<'a> {
     /// The next bytes; fails when the move has lost its sense.
     fn read(&mut self) -> Result<Piece, String> {
         let id = self.wanted.id;
-        if self.node().moves().is_cancelled(&id) {
+        if self.node().slots.moves.is_cancelled(&id) {
             return Err("canceled".into());
         }
         if self.state() == ImportState::Gone {
@@ -261,7 +261,7 @@ impl<'a> Link<'a> {
             return Err("unexpected reply from the source".into());
         };
         let (offset, lag) = (offset.as_i64().unwrap_or(-1), lag.as_i64().unwrap_or(0) as u64);
-        self.node().moves().update(&id, |one| one.bytes += bytes.len() as u64);
+        self.node().slots.moves.update(&id, |one| one.bytes += bytes.len() as u64);
         Ok(Piece { offset, lag, bytes: bytes.clone() })
     }
 }
@@ -302,7 +302,7 @@ impl<'a> Import<'a> {
         while self.take_log(false)?.offset < last {}
         self.order_messages()?;
         if let Some(routers) = self.link.ask_shard("ROUTERS")? {
-            self.link.node().expect_routers(Some(&routers));
+            self.link.node().slots.expect_routers(Some(&routers));
         }
         if self.link.node().ha.in_sync().is_on() {
             self.hand_over_by_record()?
@@ -311,7 +311,7 @@ impl<'a> Import<'a> {
         }
         let result = self.wait_for_slots();
         let pause_ms = begun.elapsed().as_millis() as u64;
-        self.link.node().moves().update(&self.link.wanted.id, |one| one.pause_ms = pause_ms);
+        self.link.node().slots.moves.update(&self.link.wanted.id, |one| one.pause_ms = pause_ms);
         result
     }
 
@@ -366,7 +366,7 @@ impl<'a> Import<'a> {
     /// With shards, puts the messages that the slots will cause here after those that they have caused at the source.
     fn order_messages(&mut self) -> Result<(), String> {
         let (node, begun) = (self.link.node(), Instant::now());
-        if !node.shard_group().is_on() {
+        if !node.slots.shard_group.is_on() {
             return Ok(());
         }
         let answer = self.link.ask("RING", &[])?;
@@ -386,7 +386,7 @@ impl<'a> Import<'a> {
 
     fn claim(&mut self) -> Result<(), String> {
         self.wait_for_replicas()?;
-        if !self.link.node().may_hand_over_slots() {
+        if !self.link.node().slots.may_hand_over_slots() {
             return Err("the target node does not accept writes".into());
         }
         let given = self.link.ask("GIVE", &[])?;
@@ -494,7 +494,7 @@ impl<'a> Import<'a> {
                     breaks.take(node);
                 }
                 commands.clear();
-                node.moves().update(&id, |one| one.keys += std::mem::take(&mut keys));
+                node.slots.moves.update(&id, |one| one.keys += std::mem::take(&mut keys));
             }
             if let Some(db) = db {
                 applier.select(node, db)?;

@@ -73,7 +73,7 @@ impl Bus {
         let mut options = node::cluster_options(config, random_seed(), random_id()?, random_id()?);
         if let Some(managed) = &managed {
             (options.myid, options.shard) = (managed.id, managed.shard);
-            node.shard_group().start(managed.spread.clone(), managed.spread_text.clone());
+            node.slots.shard_group.start(managed.spread.clone(), managed.spread_text.clone());
         }
         let now = node.base.now();
         let now = Now { mono: now.mono(), unix: now.unix() };
@@ -82,7 +82,7 @@ impl Bus {
             machine.manage();
         }
         let master = machine.master_address().map(|(host, port)| HostPort { host, port });
-        node.cluster().install(machine, {
+        node.slots.cluster.install(machine, {
             let waker = Arc::clone(&waker);
             Box::new(move || {
                 // Fails only if the counter is full: then the driver is being woken already.

@@ -107,7 +107,7 @@ impl Fetcher {
             state.set_committed(Some(Arc::clone(&image)));
             self.next_round = MonoMs(0);
             if image.root == Some(layout.own) {
-                node.call_cluster(|machine, _| machine.send_settings_notice());
+                node.slots.call_cluster(|machine, _| machine.send_settings_notice());
             }
         }
         state.committed()

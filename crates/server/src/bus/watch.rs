@@ -59,7 +59,9 @@ impl Watch {
             Some("the AOF cannot be written")
         } else if needs_rdb && node.storage.persistence.bgsave_failed() {
             Some("the RDB cannot be written")
-        } else if node.ha.in_sync().is_on() && node.drive_cluster(|it, _| it.has_unsaved_slots()) {
+        } else if node.ha.in_sync().is_on()
+            && node.slots.drive_cluster(|it, _| it.has_unsaved_slots())
+        {
             Some("nodes.conf cannot be written")
         } else if self.busy_since.is_some_and(|since| now.since(since) >= grace_ms) {
             Some("a script or command does not end")
@@ -83,11 +85,11 @@ fn probe_stripes(node: &Node, steps: &AtomicU64) {
 fn resolve_names(node: &Node) {
     while !runtime::has_ended() {
         os::thread::sleep(RESOLVE_PERIOD);
-        for (id, name) in node.drive_cluster(|machine, _| machine.names_to_resolve()) {
+        for (id, name) in node.slots.drive_cluster(|machine, _| machine.names_to_resolve()) {
             // The name is meant for clients, and need not resolve here.
             let Ok(found) = os::net::resolve(&name, 0) else { continue };
             let ips: Vec<IpAddr> = found.map(|addr| addr.ip()).collect();
-            node.call_cluster(|machine, now| {
+            node.slots.call_cluster(|machine, now| {
                 machine.handle_input(now, Input::Resolved { id, ips: &ips })
             });
         }

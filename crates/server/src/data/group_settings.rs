@@ -78,7 +78,8 @@ fn run(shared: &Shared, mut change: Forward) {
             Ok(bytes) if index == 0 && bytes.starts_with(b"-NOPERM") => {
                 let why = "this replica's `masteruser` may not run the command on the master. Send it there.";
                 let in_cluster = "this node's `masteruser` may not run the command on the root shard's master. Send it there.";
-                return change.refuse(node, if node.cluster().is_on() { in_cluster } else { why });
+                return change
+                    .refuse(node, if node.slots.cluster.is_on() { in_cluster } else { why });
             }
             Ok(bytes) if index == 0 && bytes.starts_with(b"-") => {
                 return change.finish(node, Some(bytes));

@@ -28,7 +28,7 @@ const OPEN_SLOTS: &str = "Skipping the switchover: slots are migrating key by ke
 /// Hands over to a replica. True if this node is no longer the master when it returns.
 pub fn run(shared: &Arc<Shared>, number: u64, until: MonoMs) -> bool {
     let node = &*shared.node;
-    if node.cluster().is_on() {
+    if node.slots.cluster.is_on() {
         ask_replicas(shared, number, until);
     } else {
         drive(
@@ -60,7 +60,8 @@ pub fn run(shared: &Arc<Shared>, number: u64, until: MonoMs) -> bool {
 
 fn ask_replicas(shared: &Arc<Shared>, number: u64, until: MonoMs) {
     let node = &*shared.node;
-    if node.drive_cluster(|machine, _| machine.has_open_slots() && machine.heirs().is_empty()) {
+    if node.slots.drive_cluster(|machine, _| machine.has_open_slots() && machine.heirs().is_empty())
+    {
         crate::log::write(NOTICE, OPEN_SLOTS);
     }
     let (decline, declined) = channel();
@@ -121,6 +122,7 @@ fn candidates(node: &Node) -> Vec<(String, u16)> {
     let may_ask =
         |machine: &Cluster| machine.is_ok() && !machine.is_replica() && !online.is_empty();
     let mut heirs = node
+        .slots
         .drive_cluster(|machine, _| if may_ask(machine) { machine.heirs() } else { Vec::new() });
     // The others are not left out: the bus may know a replica by another address.
     heirs.sort_by_key(|(host, port)| !online.contains(&(host.clone(), i64::from(*port))));

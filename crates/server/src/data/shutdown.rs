@@ -173,12 +173,12 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
 
 /// Waits for `nodes.conf`, which is written in its own time: the next start must know this node's role and slots.
 fn save_cluster_config(node: &Node) {
-    if !node.cluster().is_on() {
+    if !node.slots.cluster.is_on() {
         return;
     }
-    node.call_cluster(|machine, now| machine.save_config(now));
+    node.slots.call_cluster(|machine, now| machine.save_config(now));
     let until = node.base.now().mono() + NODES_CONF_MS;
-    while node.drive_cluster(|machine, _| machine.unsaved().is_some())
+    while node.slots.drive_cluster(|machine, _| machine.unsaved().is_some())
         && node.base.now().mono() < until
     {
         os::thread::sleep(LOOK);

@@ -426,7 +426,7 @@ impl Restored {
     pub fn apply(&mut self, node: &Node, is_replica: bool) {
         let rebuilt = std::mem::take(&mut self.rebuilt);
         let Restored { replid, offset, stream_db, is_torn, .. } = *self;
-        let has_only_foreign_keys = is_replica && node.has_only_foreign_keys();
+        let has_only_foreign_keys = is_replica && node.slots.has_only_foreign_keys();
         let facts = role::HistoryFacts { is_replica, is_torn, has_only_foreign_keys };
         match node.ha.role().ask(|role| role.restore_history(facts)) {
             role::Restore::Nothing => {}

@@ -95,7 +95,7 @@ impl SyncThread {
             )
         })?;
         let (votes, voters) =
-            node.cluster().is_on().then(|| VotesFile::open(suffix)).transpose()?.unzip();
+            node.slots.cluster.is_on().then(|| VotesFile::open(suffix)).transpose()?.unzip();
         let (wake, wakeups) = channel();
         let wake = Box::new(move || _ = wake.send(()));
         let driver = SyncDriver::new(

@@ -37,7 +37,7 @@ pub fn probe(node: &Node, probe: Probe) -> Result<(), String> {
 pub fn metrics(node: &Node, user: &[u8], out: &mut Metrics) {
     let is_busy = node.has_busy_script();
     let status = node.status(|section| !is_busy || WITHOUT_STRIPES.contains(&section));
-    let (shard, cluster_info) = node.cluster_summary().unzip();
+    let (shard, cluster_info) = node.slots.cluster_summary().unzip();
     out.add_status(&status.sections, shard.as_deref());
     out.add_fields(&cluster_info.unwrap_or_default());
 

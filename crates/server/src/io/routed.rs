@@ -25,7 +25,7 @@ pub struct Heartbeat {
 impl Heartbeat {
     /// The timeout in force on this node.
     pub fn timeout_ms(self, node: &node::Node) -> u64 {
-        let shorter = node.shard_group().heartbeat_timeout().filter(|_| self.is_default);
+        let shorter = node.slots.shard_group.heartbeat_timeout().filter(|_| self.is_default);
         self.timeout_ms.min(shorter.unwrap_or(u64::MAX))
     }
 }

@@ -49,7 +49,7 @@ impl Cluster {
     /// Returns a line for the log.
     fn take(&mut self, node: &Node, action: &Planned) -> Result<String, String> {
         let start_shard = |number| {
-            node.call_cluster(|machine, now| machine.start_shard(now, new_shard(number)))?;
+            node.slots.call_cluster(|machine, now| machine.start_shard(now, new_shard(number)))?;
             // Its routers' sessions belong to the shard that it has left.
             node.routed.replay.forget(node);
             Ok::<_, String>(())
@@ -58,7 +58,7 @@ impl Cluster {
             Planned::Open(number) => {
                 start_shard(*number).map(|()| format!("This machine opens shard {number}"))
             }
-            Planned::Join(shard, master) => node.call_cluster(|machine, now| {
+            Planned::Join(shard, master) => node.slots.call_cluster(|machine, now| {
                 if machine.shard_of(&bus_name(*master)) != Some(bus_name(shard.0)) {
                     return Err(format!("the bus does not know the shard of {}", show_id(*master)));
                 }
@@ -71,7 +71,7 @@ impl Cluster {
             Planned::Import(slots) => {
                 let id = bus_name(server::data::random_seed());
                 let set = slots.0.iter().flat_map(|(from, to)| *from..=*to).collect();
-                node.call_cluster(|machine, now| machine.begin_import(now, id, &set))?;
+                node.slots.call_cluster(|machine, now| machine.begin_import(now, id, &set))?;
                 self.reporter.import = Some(id);
                 Ok(format!("Importing {}", plural(balance::count(slots), "slot")))
             }
@@ -91,12 +91,12 @@ impl Cluster {
 fn obey(node: &Node, order: &Order) -> Result<(), String> {
     match order {
         Order::Promote => {
-            node.call_cluster(|machine, now| machine.failover(now, FailoverKind::Agreed))
+            node.slots.call_cluster(|machine, now| machine.failover(now, FailoverKind::Agreed))
         }
         Order::AcceptLoss => Ok(node.ha().accept_loss()?),
         Order::Adopt(slots) => {
             node.routed.replay.prepare_ring(node);
-            node.call_cluster(|machine, now| machine.take_free_slots(now, slots))
+            node.slots.call_cluster(|machine, now| machine.take_free_slots(now, slots))
         }
     }
 }
@@ -198,7 +198,8 @@ impl Adapter for Cluster {
         let with = |name, value| [&fields[..], &[(name, value)]].concat();
         sentinel
             .node()
-            .shard_group()
+            .slots
+            .shard_group
             .show(with("group-data-node", show_host_port(&ip, me.data_port)));
         let mut own = with("group-shard", me.shard().unwrap_or_default().to_string());
         own.push((PORT_FIELD, me.sentinel_port.to_string()));
@@ -208,7 +209,7 @@ impl Adapter for Cluster {
                 .or(self.options.physical_host.as_deref())
                 .map(|zone| ("group-zone", topology::printable(zone))),
         );
-        node.shard_group().show(own);
+        node.slots.shard_group.show(own);
     }
 
     fn perform(&mut self, roles: &Roles, saved: &Saved, action: &Action) -> bool {
@@ -222,8 +223,8 @@ impl Adapter for Cluster {
             ClusterAction::FollowRoster => {
                 self.logins.update(saved);
                 let listing = listing(roster);
-                if node.drive_cluster(|machine, now| machine.follow_roster(now, &listing)) {
-                    node.call_cluster(|_, _| ());
+                if node.slots.drive_cluster(|machine, now| machine.follow_roster(now, &listing)) {
+                    node.slots.call_cluster(|_, _| ());
                 }
                 true
             }
@@ -235,13 +236,13 @@ impl Adapter for Cluster {
                 })
                 .is_ok(),
             ClusterAction::TakeOver => node
-                .call_cluster(|machine, now| machine.failover(now, FailoverKind::Force))
+                .slots.call_cluster(|machine, now| machine.failover(now, FailoverKind::Force))
                 .inspect(|()| {
                     log::warning("Taking over, because no replica reaches the master's data port.")
                 })
                 .is_ok(),
             ClusterAction::Relieve => node
-                .call_cluster(|machine, now| machine.failover(now, FailoverKind::Agreed))
+                .slots.call_cluster(|machine, now| machine.failover(now, FailoverKind::Agreed))
                 .inspect(|()| log::warning("Taking over, because the master's disk is slow."))
                 .is_ok(),
             ClusterAction::Obey(order) => obey(node, order).inspect(|()| if let Order::Adopt(slots) = order {

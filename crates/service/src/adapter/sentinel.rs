@@ -69,9 +69,10 @@ impl Adapter for Sentinel {
 
     fn show(&self, roles: &Roles, me: &Machine, fields: Vec<(&'static str, String)>) {
         let Some((node, sentinel)) = roles.node().zip(roles.sentinel()) else { return };
-        node.shard_group()
+        node.slots
+            .shard_group
             .show([&fields[..], &[(PORT_FIELD, me.sentinel_port.to_string())]].concat());
-        sentinel.node().shard_group().show(fields.clone());
+        sentinel.node().slots.shard_group.show(fields.clone());
         sentinel.with_machine(|it| it.show_fields(fields));
     }
 

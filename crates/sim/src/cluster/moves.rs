@@ -165,7 +165,7 @@ pub fn run_to_step(
 ) -> Option<Step> {
     let give_requests = world.checks.bus.give_requests;
     let step = |world: &World| {
-        let moves = world.node(target, |node| node.moves().list(None))?;
+        let moves = world.node(target, |node| node.slots.moves.list(None))?;
         Some(match moves.iter().find(|one| one.import && one.ended.is_none())?.state {
             "snapshot" => Step::Copying,
             "streaming" => Step::Asking,

@@ -163,7 +163,7 @@ impl Scene {
         // A migration of so few keys is over before a card shows it.
         let is_moving = |world: &World, host: HostId| {
             let node = world.sim.inspect(host, service::Service::node).flatten();
-            node.is_some_and(|node| node.moves().list(None).iter().any(|it| it.ended.is_none()))
+            node.is_some_and(|node| node.slots.moves.list(None).iter().any(|it| it.ended.is_none()))
         };
         let hosts = self.all();
         if self.world.prng.chance(30) {

@@ -31,7 +31,7 @@ impl World {
     /// Looks at a cluster node's state machine.
     pub fn cluster<R>(&self, host: HostId, f: impl FnOnce(&Cluster) -> R) -> Option<R> {
         self.node(host, |node| {
-            node.cluster().is_on().then(|| node.drive_cluster(|machine, _| f(machine)))
+            node.slots.cluster.is_on().then(|| node.slots.drive_cluster(|machine, _| f(machine)))
         })?
     }
 

@@ -88,7 +88,8 @@ impl<'a> Condition<'a> {
             b"lib-ver" => Condition::LibVer(value),
             b"db" => {
                 // A router's clients have databases that a cluster node does not count.
-                let count = if node.cluster.is_on() { 1 << 16 } else { node.keyspace.databases() };
+                let count =
+                    if node.slots.cluster.is_on() { 1 << 16 } else { node.keyspace.databases() };
                 let db =
                     u32::try_from(integer("DB", value)?).ok().filter(|db| (*db as usize) < count);
                 let error = || format!("ERR DB number should be between 0 and {}", count - 1);

@@ -26,7 +26,7 @@ pub(super) fn order_with(
 ) -> Result {
     let said = match cx.in_exec {
         // Nobody waits in the middle of a transaction or a script.
-        true => cx.node.call_cluster(call).map(Some),
+        true => cx.node.slots.call_cluster(call).map(Some),
         false => cx.node.order_cluster(cx.session, call),
     };
     match said.map_err(|text| CommandError::quoting(&[text.as_bytes()]))? {
@@ -213,7 +213,7 @@ pub fn reset(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 
 /// CLUSTER SETSLOT slot IMPORTING|MIGRATING|NODE node | STABLE
 pub fn setslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    if cx.node.call_cluster(|machine, _| machine.is_replica()) {
+    if cx.node.slots.call_cluster(|machine, _| machine.is_replica()) {
         return Err(CommandError::new("ERR Please use SETSLOT only with masters."));
     }
     let slot = slot(args.at(2))?;
@@ -232,7 +232,7 @@ pub fn setslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             ));
         }
     };
-    if matches!(to, SetSlot::Importing(_)) && cx.node.is_being_emptied(slot) {
+    if matches!(to, SetSlot::Importing(_)) && cx.node.slots.is_being_emptied(slot) {
         return Err(CommandError::new(
             "TRYAGAIN The former keys of this slot are still being deleted",
         ));
@@ -247,7 +247,7 @@ pub fn setslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         cx.node.routed.watches.keep(slot);
     }
     let keys = match to {
-        SetSlot::Node(_) => cx.node.keys_in_slot(cx.keys, slot),
+        SetSlot::Node(_) => cx.node.slots.keys_in_slot(cx.keys, slot),
         _ => 0,
     };
     order(cx, |machine, now| machine.set_slot(now, slot, to, keys)).map_err(|error| {

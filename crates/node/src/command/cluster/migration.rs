@@ -39,7 +39,7 @@ pub fn migration(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         _ => return Err(CommandError::SYNTAX),
     };
     if args.is(2, "status") {
-        let moves = cx.node.moves.list(id.as_ref());
+        let moves = cx.node.slots.moves.list(id.as_ref());
         cx.reply.array(moves.len());
         moves.iter().for_each(|one| show(cx.reply, one));
     } else if args.is(2, "cancel") {
@@ -52,12 +52,12 @@ pub fn migration(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn cancel(cx: &NodeCtx<'_, '_>, chosen: impl Fn(&SlotMove) -> bool) -> usize {
-    let ended = cx.node.moves.cancel(chosen);
+    let ended = cx.node.slots.moves.cancel(chosen);
     for one in ended.iter().filter(|one| !one.import) {
-        cx.node.end_export(&one.id, CANCELED);
-        cx.node.call_cluster(|machine, now| machine.release_slots(now, &one.id));
+        cx.node.slots.end_export(&one.id, CANCELED);
+        cx.node.slots.call_cluster(|machine, now| machine.release_slots(now, &one.id));
         if one.state == OFFERED {
-            cx.node.moves.end(&one.id, cx.node.base.host.now().unix(), Err(CANCELED));
+            cx.node.slots.moves.end(&one.id, cx.node.base.host.now().unix(), Err(CANCELED));
         }
     }
     ended.len()
@@ -88,12 +88,15 @@ pub fn migrateslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     for (slots, target) in &orders {
         let slots = slots.iter().copied().collect();
-        cx.node.call_cluster(|machine, _| machine.may_offer(&slots, target)).map_err(refused)?;
+        cx.node
+            .slots
+            .call_cluster(|machine, _| machine.may_offer(&slots, target))
+            .map_err(refused)?;
     }
     for (slots, target) in orders {
         let (id, slots): (_, SlotSet) = (new_id(cx)?, slots.into_iter().collect());
-        let (now_unix, moves) = (cx.node.base.host.now().unix(), &cx.node.moves);
-        let offered = cx.node.call_cluster(|machine, now| {
+        let (now_unix, moves) = (cx.node.base.host.now().unix(), &cx.node.slots.moves);
+        let offered = cx.node.slots.call_cluster(|machine, now| {
             let mut one =
                 SlotMove::new(id, slots.clone(), (machine.myid(), target), false, now_unix);
             one.state = OFFERED;
@@ -116,8 +119,8 @@ pub fn cancelslotmigrations(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
 
 /// CLUSTER GETSLOTMIGRATIONS. Source: valkey.io/commands/cluster-getslotmigrations
 pub fn getslotmigrations(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    cx.node.moves.forget_offers(cx.node.base.host.now().unix());
-    let (moves, now) = (cx.node.moves.list(None), cx.node.base.host.now().unix());
+    cx.node.slots.moves.forget_offers(cx.node.base.host.now().unix());
+    let (moves, now) = (cx.node.slots.moves.list(None), cx.node.base.host.now().unix());
     cx.reply.array(moves.len());
     for one in &moves {
         let (slots, updated) = (text_of(&one.slots), one.ended.unwrap_or(now).secs());
@@ -158,8 +161,8 @@ pub fn getslotmigrations(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
 fn import(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let slots = slots_from(args, 3)?;
     let id = new_id(cx)?;
-    let (now_unix, moves) = (cx.node.base.host.now().unix(), &cx.node.moves);
-    let begun = cx.node.call_cluster(|machine, now| {
+    let (now_unix, moves) = (cx.node.base.host.now().unix(), &cx.node.slots.moves);
+    let begun = cx.node.slots.call_cluster(|machine, now| {
         let source = machine.begin_import(now, id, &slots)?;
         // Before the driver hears of it.
         let target = machine.myid();
@@ -215,8 +218,12 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     let id = node_id(args.get(3).ok_or_else(|| CommandError::arity("cluster|syncslots"))?)?;
     if args.len() == 4 && args.is(2, "read") {
-        let piece = cx.node.read_export(&id).map_err(owned)?;
-        cx.node.moves.update(&id, |one| one.bytes += piece.bytes.len() as u64);
+        let piece = cx
+            .node
+            .slots
+            .read_export(&id, &|args| Some(cx.node.prepare_logged(0, args).command?.spec))
+            .map_err(owned)?;
+        cx.node.slots.moves.update(&id, |one| one.bytes += piece.bytes.len() as u64);
         cx.reply.array(3);
         cx.reply.integer(piece.offset.map_or(-1, |offset| offset as i64));
         cx.reply.integer(piece.lag as i64);
@@ -224,7 +231,7 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         return Ok(After::Done);
     }
     if args.len() == 4 && args.is(2, "give") {
-        cx.node.moves.update(&id, |one| one.state = "given");
+        cx.node.slots.moves.update(&id, |one| one.state = "given");
         return order_with(cx, |machine, now| {
             machine.give_slots(now, &id).map(|config_epoch| config_epoch.to_string())
         });
@@ -250,7 +257,7 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     if args.len() == 4 && args.is(2, "routers") {
         let (node, now) = (cx.node, cx.worker.now.mono());
-        node.expect_routers(None);
+        node.slots.expect_routers(None);
         cx.reply.bulk(&node.routed.replay.routers.roster(node.routed.router_id(), now).encode());
         return Ok(After::Done);
     }
@@ -279,40 +286,42 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 fn copy(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: NodeId, slots: SlotSet) -> Result {
     let here = cx
         .node
+        .slots
         .cluster
         .routes()
         .is_some_and(|routes| !routes.replica && slots.iter().all(|slot| routes.is_mine(slot)));
     if !here {
         return Err(CommandError::new("ERR this node does not own these slots"));
     }
-    if cx.node.moves.is_cancelled(&id) {
+    if cx.node.slots.moves.is_cancelled(&id) {
         return Err(owned(CANCELED));
     }
     check_export(cx.node, &target, &slots)?;
-    let source = cx.node.call_cluster(|machine, _| machine.myid());
+    let source = cx.node.slots.call_cluster(|machine, _| machine.myid());
     let now = cx.node.base.host.now().unix();
-    cx.node.moves.add(SlotMove::new(id, slots.clone(), (source, target), false, now));
-    cx.node.begin_export(id, slots);
+    cx.node.slots.moves.add(SlotMove::new(id, slots.clone(), (source, target), false, now));
+    cx.node.data_host().export_slots(cx.node.slots.begin_export(id, slots));
     cx.reply.ok();
     Ok(After::Done)
 }
 
 /// Answers with the place in the log behind which there is nothing about these slots.
 fn hold(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: &NodeId, slots: &SlotSet) -> Result {
-    if !cx.node.may_hand_over_slots() {
+    if !cx.node.slots.may_hand_over_slots() {
         return Err(CommandError::new("TRYAGAIN the source node does not accept writes"));
     }
     check_export(cx.node, target, slots)?;
     if cx.node.routed.watches.delay(slots, cx.worker.now.mono()) {
         return Err(CommandError::new("TRYAGAIN transactions in these slots are about to end"));
     }
-    let held = cx.node.call_cluster(|machine, now| machine.hold_slots(now, id, slots, target));
+    let held =
+        cx.node.slots.call_cluster(|machine, now| machine.hold_slots(now, id, slots, target));
     held.map_err(|text| CommandError::quoting(&[text.as_bytes()]))?;
-    cx.node.moves.update(&id, |one| one.state = "handover");
+    cx.node.slots.moves.update(&id, |one| one.state = "handover");
     // Whoever was admitted before has had its stripes, or is judged again.
     let busy = || cx.node.scripts.is_busy();
     if cx.node.keyspace.hold_unless(cx.node.keyspace.all(), &busy).is_none() {
-        cx.node.call_cluster(|machine, now| machine.release_slots(now, &id));
+        cx.node.slots.call_cluster(|machine, now| machine.release_slots(now, &id));
         return Err(cx.node.scripts.busy_error());
     }
     cx.reply.integer(cx.node.log.offset() as i64);
@@ -321,11 +330,11 @@ fn hold(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: &NodeId, slots: &SlotSet) 
 
 fn end(cx: &mut NodeCtx<'_, '_>, id: &NodeId, failed: bool) -> Result {
     let given = cx.node.ha.in_sync().is_on()
-        || cx.node.moves.list(Some(id)).iter().any(|one| one.state == "given");
-    cx.node.end_export(id, "ended by the target");
-    cx.node.call_cluster(|machine, now| machine.release_slots(now, id));
+        || cx.node.slots.moves.list(Some(id)).iter().any(|one| one.state == "given");
+    cx.node.slots.end_export(id, "ended by the target");
+    cx.node.slots.call_cluster(|machine, now| machine.release_slots(now, id));
     let result = if given && !failed { Ok(()) } else { Err("ended by the target") };
-    cx.node.moves.end(id, cx.node.base.host.now().unix(), result);
+    cx.node.slots.moves.end(id, cx.node.base.host.now().unix(), result);
     cx.reply.ok();
     Ok(After::Done)
 }

@@ -19,8 +19,8 @@ fn asker(cx: &NodeCtx<'_, '_>) -> (bool, Option<String>) {
 
 /// CLUSTER INFO
 pub fn info(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    let exceeded = cx.node.cluster.links_exceeded.load(Relaxed);
-    let text = cx.node.call_cluster(|machine, _| machine.info(exceeded)).to_string();
+    let exceeded = cx.node.slots.cluster.links_exceeded.load(Relaxed);
+    let text = cx.node.slots.call_cluster(|machine, _| machine.info(exceeded)).to_string();
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(After::Done)
 }
@@ -29,21 +29,21 @@ pub fn info(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
 pub fn nodes(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
     let (tls, view) = asker(cx);
     let asker = Asker { tls, view: view.as_deref() };
-    let text = cx.node.call_cluster(|machine, _| machine.nodes_text(asker));
+    let text = cx.node.slots.call_cluster(|machine, _| machine.nodes_text(asker));
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(After::Done)
 }
 
 /// CLUSTER MYID
 pub fn myid(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    let id = cx.node.call_cluster(|machine, _| machine.myid());
+    let id = cx.node.slots.call_cluster(|machine, _| machine.myid());
     cx.reply.text(id.as_str());
     Ok(After::Done)
 }
 
 /// CLUSTER MYSHARDID
 pub fn myshardid(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    let id = cx.node.call_cluster(|machine, _| machine.my_shard());
+    let id = cx.node.slots.call_cluster(|machine, _| machine.my_shard());
     cx.reply.text(id.as_str());
     Ok(After::Done)
 }
@@ -94,7 +94,7 @@ pub fn replicas(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let id = node_id(args.at(2))?;
     let (tls, view) = asker(cx);
     let asker = Asker { tls, view: view.as_deref() };
-    let lines = cx.node.call_cluster(|machine, _| machine.replicas_lines(&id, asker));
+    let lines = cx.node.slots.call_cluster(|machine, _| machine.replicas_lines(&id, asker));
     let lines = lines.map_err(CommandError::owned)?;
     cx.reply.array(lines.len());
     lines.iter().for_each(|line| cx.reply.text(line));
@@ -104,7 +104,7 @@ pub fn replicas(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 /// CLUSTER COUNT-FAILURE-REPORTS node
 pub fn count_failure_reports(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let id = node_id(args.at(2))?;
-    let count = cx.node.call_cluster(|machine, _| machine.count_failure_reports(&id));
+    let count = cx.node.slots.call_cluster(|machine, _| machine.count_failure_reports(&id));
     cx.reply.count(count.map_err(CommandError::owned)?);
     Ok(After::Done)
 }
@@ -133,7 +133,7 @@ pub fn slots(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
     let (tls, view) = asker(cx);
     let asker = Asker { tls, view: view.as_deref() };
     let kind = crate::slots::cluster::endpoint_type(&cx.worker.settings.config);
-    let view = cx.node.call_cluster(|machine, _| machine.slots_view(kind, asker));
+    let view = cx.node.slots.call_cluster(|machine, _| machine.slots_view(kind, asker));
     cx.reply.array(view.len());
     for ((from, to), nodes) in &view {
         cx.reply.array(2 + nodes.len());
@@ -192,8 +192,8 @@ pub fn shards(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
     let kind = crate::slots::cluster::endpoint_type(&cx.worker.settings.config);
     let (tls, view) = asker(cx);
     let asker = Asker { tls, view: view.as_deref() };
-    let facts = cx.node.cluster_facts();
-    let shards = cx.node.call_cluster(|machine, _| {
+    let facts = cx.node.slots.cluster_facts();
+    let shards = cx.node.slots.call_cluster(|machine, _| {
         machine.set_facts(facts);
         machine.shards_view(kind, asker)
     });
@@ -204,8 +204,8 @@ pub fn shards(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
 
 /// CLUSTER LINKS
 pub fn links(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    let links = cx.node.call_cluster(|machine, _| machine.links_view());
-    let waiting = crate::lock(&cx.node.cluster.waiting).clone();
+    let links = cx.node.slots.call_cluster(|machine, _| machine.links_view());
+    let waiting = crate::lock(&cx.node.slots.cluster.waiting).clone();
     cx.reply.array(links.len());
     for link in &links {
         let bytes = waiting.get(&link.conn).map_or(0, |bytes| *bytes as i64);

@@ -64,12 +64,12 @@ fn slot(word: &[u8]) -> Result<u16> {
 
 /// Those of this node's shard.
 fn rows(cx: &mut NodeCtx<'_, '_>, slots: std::ops::RangeInclusive<u16>) -> Vec<Row> {
-    let Some(routes) = cx.node.cluster.routes() else { return Vec::new() };
+    let Some(routes) = cx.node.slots.cluster.routes() else { return Vec::new() };
     let ours = |slot: &u16| routes.place(*slot).is_some_and(|place| place.mine || place.my_master);
     slots
         .filter(ours)
         .map(|slot| {
-            let cost = cx.node.cluster.slot_stats.of(slot);
+            let cost = cx.node.slots.cluster.slot_stats.of(slot);
             let cost = [&cost.cpu_usec, &cost.bytes_in, &cost.bytes_out].map(|n| n.load(Relaxed));
             (slot, [cx.keys.slot_len(slot) as u64, cost[0], cost[1], cost[2]])
         })

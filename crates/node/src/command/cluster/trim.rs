@@ -25,7 +25,7 @@ pub fn trimslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result<After, Com
         return Err(CommandError::owned(format!("ERR Slot {} specified multiple times", pair[0])));
     }
     // A replica may learn of the new owner later than its master did.
-    if let Some(routes) = cx.node.cluster.routes().filter(|_| !cx.session.caller.is_replay())
+    if let Some(routes) = cx.node.slots.cluster.routes().filter(|_| !cx.session.caller.is_replay())
         && let Some(slot) = slots.iter().find(|&&slot| routes.is_mine(slot) || routes.moving(slot))
     {
         return Err(CommandError::owned(format!("ERR the slot {slot} is served by this node")));
@@ -48,9 +48,9 @@ pub fn flushslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result<After, Com
 /// Deletes the keys of these slots in every database. All stripes are held.
 fn delete_keys(cx: &mut NodeCtx<'_, '_>, slots: &[u16]) -> Result<After, CommandError> {
     let is_ours = !cx.session.caller.is_replay();
-    let routes = cx.node.cluster.routes();
+    let routes = cx.node.slots.cluster.routes();
     let is_moving = |slot: u16| {
-        cx.node.moves.is_importing(slot)
+        cx.node.slots.moves.is_importing(slot)
             || routes.as_ref().is_some_and(|routes| routes.is_held(slot))
     };
     if let Some(slot) = slots.iter().find(|&&slot| is_ours && is_moving(slot)) {
@@ -61,7 +61,7 @@ fn delete_keys(cx: &mut NodeCtx<'_, '_>, slots: &[u16]) -> Result<After, Command
     keys.options.expire = ExpireRule::Ignore;
     for db in 0..keys.space().databases() {
         keys.db = db;
-        for key in keys_in(keys, slots, cx.node.cluster.is_on()) {
+        for key in keys_in(keys, slots, cx.node.slots.cluster.is_on()) {
             keys.remove(&key);
             keys.signal(&key);
             keys.notify(EventClass::GENERIC, "del", &key);

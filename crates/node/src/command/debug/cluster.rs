@@ -9,7 +9,7 @@ type Result = std::result::Result<After, CommandError>;
 
 /// DEBUG CLUSTERLINK KILL to|from|all node
 pub fn clusterlink(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    if !cx.node.cluster.is_on() {
+    if !cx.node.slots.cluster.is_on() {
         return Err(CommandError::new(
             "ERR Debug option only available for cluster mode enabled setup!",
         ));
@@ -26,6 +26,7 @@ pub fn clusterlink(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         _ => (false, false),
     };
     cx.node
+        .slots
         .call_cluster(|machine, now| machine.kill_links(now, &id, to, from))
         .map_err(CommandError::owned)?;
     if !to && !from {
@@ -37,11 +38,11 @@ pub fn clusterlink(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 
 /// DEBUG DROP-CLUSTER-PACKET-FILTER type
 pub fn drop_packets(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    if !cx.node.cluster.is_on() {
+    if !cx.node.slots.cluster.is_on() {
         return Err(CommandError::new("ERR This instance has cluster support disabled"));
     }
     let kind = stdx::parse_i64(args.at(2)).ok_or(CommandError::NOT_INTEGER)?;
-    cx.node.call_cluster(|machine, _| machine.drop_kind(u16::try_from(kind).ok()));
+    cx.node.slots.call_cluster(|machine, _| machine.drop_kind(u16::try_from(kind).ok()));
     cx.reply.ok();
     Ok(After::Done)
 }

@@ -150,7 +150,7 @@ impl Node {
             && match command.spec.name {
                 "acl|setuser" | "acl|deluser" | "acl|load" => true,
                 "function|load" | "function|delete" | "function|flush" | "function|restore" => {
-                    self.cluster.is_on()
+                    self.slots.cluster.is_on()
                 }
                 "config|set" => {
                     args.iter().skip(2).step_by(2).any(|name| is_shared(name) || is_password(name))
@@ -162,13 +162,13 @@ impl Node {
 
 /// Whether another node makes the changes.
 pub(super) fn is_forwarded(node: &Node) -> bool {
-    node.ha.is_replica() || (node.cluster.is_on() && !shards::is_root(node))
+    node.ha.is_replica() || (node.slots.cluster.is_on() && !shards::is_root(node))
 }
 
 /// A copy of the image to edit, if this node may change it or forward the change.
 pub(super) fn begin(cx: &NodeCtx<'_, '_>) -> Result<Image> {
     let node = cx.node;
-    if node.cluster.is_on() && cx.in_exec {
+    if node.slots.cluster.is_on() && cx.in_exec {
         return Err(CommandError::new(
             "ERR A cluster's users, settings and functions cannot change in a transaction.",
         ));
@@ -194,7 +194,7 @@ pub(super) fn commit(
         settings.commit(node, image, shards::ballot(node), node.log.offset(), cx.session.id());
     let change = change.map_err(|why| {
         // The client may have asked any node.
-        let names_root = node.cluster.is_on() && why.starts_with("MISCONF");
+        let names_root = node.slots.cluster.is_on() && why.starts_with("MISCONF");
         let root = names_root.then(|| shards::root_master(node)).flatten();
         CommandError::owned(match root.map(|root| root.address) {
             Some((host, port)) => format!("{why}, on the root shard's master {host}:{port}"),
@@ -210,7 +210,7 @@ pub(super) fn commit(
         Some(_) => {}
     }
     let closes = change.is_some_and(|it| it.ends_own);
-    if !node.cluster.is_on() {
+    if !node.slots.cluster.is_on() {
         reply(cx.reply);
         return Ok(if closes { After::Close } else { After::Done });
     }
@@ -233,7 +233,7 @@ pub(super) fn forward(
     undo: Undo,
 ) -> Result {
     let node = cx.node;
-    let (master, master_id) = if node.cluster.is_on() {
+    let (master, master_id) = if node.slots.cluster.is_on() {
         // Two nodes that take each other for the root's master must not pass a change back and forth.
         let Some(root) =
             shards::root_master(node).filter(|_| cx.session.handshake.greeted_with.is_none())
@@ -303,7 +303,7 @@ pub(crate) fn load_users(
     args: &Args<'_>,
     users: &BTreeMap<Vec<u8>, User>,
 ) -> Result {
-    if cx.node.cluster.is_on() && is_forwarded(cx.node) {
+    if cx.node.slots.cluster.is_on() && is_forwarded(cx.node) {
         let (host, port) = shards::root_master(cx.node).ok_or(shards::NO_ROOT)?.address;
         return Err(CommandError::owned(format!(
             "ERR The users belong to the cluster: run ACL LOAD on {host}:{port}."

@@ -43,7 +43,7 @@ pub(crate) fn change_functions(
 ) -> Result<After, CommandError> {
     let node = cx.node;
     let is_shared = node.access.group_settings.is_on()
-        && node.cluster.is_on()
+        && node.slots.cluster.is_on()
         && cx.session.info.kind() != ClientKind::Master;
     if cx.session.routed.is_check {
         let image = is_shared.then(|| begin(cx)).transpose()?;

@@ -54,7 +54,7 @@ impl Node {
     pub fn has_group_settings(&self) -> bool {
         let is_current = || self.access.group_settings.shards().is_current(self.base.now().mono());
         !self.access.group_settings.is_on()
-            || (self.access.has_shard_settings() && (!self.cluster.is_on() || is_current()))
+            || (self.access.has_shard_settings() && (!self.slots.cluster.is_on() || is_current()))
     }
 
     /// Whether this is a login of anybody but a peer. A master in sync mode answers it like a read.
@@ -114,7 +114,7 @@ impl Node {
         };
         let waited_ms =
             || worker.now.mono().0.saturating_sub(session.info.last_active.load(Relaxed));
-        let needs_root = self.cluster.is_on()
+        let needs_root = self.slots.cluster.is_on()
             && self.changes_group(command, args)
             && shards::root_master(self).is_none();
         (needs_image || needs_root).then(|| match waited_ms() < HOLD_MS {

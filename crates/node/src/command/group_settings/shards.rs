@@ -18,7 +18,7 @@ pub(super) const NO_ROOT: CommandError = CommandError::new(
 
 /// The shards as this node sees them.
 pub fn layout(node: &Node) -> Layout {
-    node.drive_cluster(|machine, _| Layout {
+    node.slots.drive_cluster(|machine, _| Layout {
         own: machine.my_shard(),
         masters: machine.shard_masters(),
     })
@@ -31,7 +31,7 @@ pub(super) fn root_master(node: &Node) -> Option<ShardMaster> {
 /// Whether this node is in the root shard.
 pub(super) fn is_root(node: &Node) -> bool {
     let root = node.access.group_settings.image().and_then(|image| image.root);
-    root.is_some_and(|root| node.drive_cluster(|machine, _| machine.my_shard() == root))
+    root.is_some_and(|root| node.slots.drive_cluster(|machine, _| machine.my_shard() == root))
 }
 
 /// What tells this master's changes from its predecessors'. A cluster has config epochs where the sync record's ballots are
@@ -40,9 +40,9 @@ pub(super) fn ballot(node: &Node) -> [u64; 2] {
     let generation = node.access.group_settings.stamp()[0];
     let ballot = node.ha.appointment().map(|it| [it.ballot[0], it.ballot[1]]);
     match ballot {
-        _ if !node.cluster.is_on() => ballot.unwrap_or_default(),
+        _ if !node.slots.cluster.is_on() => ballot.unwrap_or_default(),
         Some(ballot) if ballot[0] >= generation => ballot,
-        _ => [generation, node.drive_cluster(|machine, _| machine.epochs().1)],
+        _ => [generation, node.slots.drive_cluster(|machine, _| machine.epochs().1)],
     }
 }
 
@@ -144,7 +144,7 @@ pub(crate) fn answer(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result<After,
 
 /// Refuses to drain the root.
 pub(crate) fn check_remaining(node: &Node, leaving: &SlotSet) -> Result<(), CommandError> {
-    let Some(routes) = node.cluster.routes().filter(|_| is_root(node)) else { return Ok(()) };
+    let Some(routes) = node.slots.cluster.routes().filter(|_| is_root(node)) else { return Ok(()) };
     let stays = |slot| {
         routes.is_mine(slot)
             && !routes.moving(slot)
@@ -167,7 +167,7 @@ pub(crate) fn check_export(
     else {
         return Ok(());
     };
-    let shard = node.drive_cluster(|machine, _| machine.shard_of(target));
+    let shard = node.slots.drive_cluster(|machine, _| machine.shard_of(target));
     let has_image = shard.is_some_and(|shard| {
         node.access.group_settings.shards().has_reported(shard, image.version())
     });

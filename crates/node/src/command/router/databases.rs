@@ -28,18 +28,20 @@ pub(crate) fn run(
     reply: &mut Reply,
 ) -> Result {
     match args.len() {
-        _ if !node.cluster.is_on() || (session.db != 0 && !node.shard_group.is_on()) => {
+        _ if !node.slots.cluster.is_on()
+            || (session.db != 0 && !node.slots.shard_group.is_on()) =>
+        {
             return Err(CommandError::SYNTAX);
         }
         3 if args.is(1, "database") => {
             let (number, is_spread) =
                 parse_database(node, args.at(2)).ok_or(CommandError::SYNTAX)?;
-            if let Err(why) = node.shard_group.check_layout(number, is_spread) {
+            if let Err(why) = node.slots.shard_group.check_layout(number, is_spread) {
                 // The router would take a mere error for that of another make of server, and go on.
                 reply.error(&why);
                 return Ok(Next::Close);
             }
-            session.info.databases.has_shards.store(node.shard_group.is_on(), Relaxed);
+            session.info.databases.has_shards.store(node.slots.shard_group.is_on(), Relaxed);
             session.select(if is_spread { number.into() } else { 0 });
             session.info.databases.set_database(if is_spread {
                 Database::Spread
@@ -58,7 +60,8 @@ pub(crate) fn run(
 /// A database's number, and whether it is spread. Only a group with shards takes `SPREAD:n` and `WHOLE:n`.
 fn parse_database(node: &Node, name: &[u8]) -> Option<(u16, bool)> {
     let name = str::from_utf8(name).ok()?;
-    let (number, is_spread) = match name.split_once(':').filter(|_| node.shard_group.is_on()) {
+    let (number, is_spread) = match name.split_once(':').filter(|_| node.slots.shard_group.is_on())
+    {
         Some((kind @ ("SPREAD" | "WHOLE"), number)) => (number, kind == "SPREAD"),
         _ if name.eq_ignore_ascii_case("spread") => ("0", true),
         _ => (name, false),

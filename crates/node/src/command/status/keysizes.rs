@@ -34,7 +34,7 @@ pub(crate) fn keysizes(cx: &mut NodeCtx<'_, '_>) -> Fields {
     let (databases, is_routed) =
         (cx.node.keyspace.databases(), cx.session.info.databases.database().is_some());
     let mut histograms = BTreeMap::<(usize, usize), BTreeMap<Option<u32>, u64>>::new();
-    let managed = &cx.node.shard_group;
+    let managed = &cx.node.slots.shard_group;
     cx.keys.each_stripe(|stripe| {
         for db in (0..databases).filter(|db| !is_routed || *db == 0 || managed.spreads(*db)) {
             for entry in stripe.db(db).table().iter() {

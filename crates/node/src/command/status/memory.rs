@@ -140,7 +140,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
         ("mem_total_replication_buffers", log_bytes),
         ("mem_clients_slaves", report.clients_slaves),
         ("mem_clients_normal", report.clients_normal),
-        ("mem_cluster_links", src.node.cluster.waiting_bytes()),
+        ("mem_cluster_links", src.node.slots.cluster.waiting_bytes()),
         ("mem_aof_buffer", src.node.storage.file_buffer_bytes()),
     ]);
     out.add("mem_allocator", facts.allocator_name);

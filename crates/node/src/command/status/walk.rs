@@ -137,7 +137,7 @@ impl Node {
                 ttl_samples: expiry.is_some().into(),
                 timed_hashes: db.timed_hashes() as u64,
             };
-            if number == 0 && self.cluster.is_on() {
+            if number == 0 && self.slots.cluster.is_on() {
                 sums.totals.routed = by_routed(db, &figures, sampled.map(structures::Entry::key));
             }
             sums.dbs.push((number, figures));

@@ -66,7 +66,7 @@ pub(crate) fn run(
 
 fn pinned(node: &Node, ctx: &mut Ctx<'_, '_>, number: u16) -> CommandResult {
     let needs_names = || {
-        !node.shard_group.is_on()
+        !node.slots.shard_group.is_on()
             || node.clients.all().iter().any(|it| it.databases.needs_flushed_names.load(Relaxed))
     };
     if ctx.env.recorded && needs_names() {

@@ -64,7 +64,7 @@ pub(super) fn spares_pinned(
             && patterns::names_databases(&session.user)
     };
     let lacks_one = |permitted: Vec<u16>| permitted.len() < databases(node);
-    (session.db == 0 && node.shard_group.is_on())
+    (session.db == 0 && node.slots.shard_group.is_on())
         || permitted_pinned(node, session, command, args).is_some_and(lacks_one)
         || owns_some_only()
 }
@@ -72,9 +72,9 @@ pub(super) fn spares_pinned(
 /// Whether this connection to a shard has selected a database that is not spread, and is no router's.
 #[inline]
 pub(crate) fn is_astray(node: &Node, session: &Session) -> bool {
-    node.shard_group.is_on()
+    node.slots.shard_group.is_on()
         && session.info.databases.database().is_none()
-        && !node.shard_group.spreads(session.db)
+        && !node.slots.shard_group.spreads(session.db)
 }
 
 /// Refuses such a connection a plain name, under which the client port would not see what it writes, nor it what the client port has.
@@ -98,7 +98,7 @@ pub(crate) fn check_names(
 
 /// Whether this is a cluster client in a shard's database 0.
 fn is_cluster_client(node: &Node, session: &Session) -> bool {
-    session.db == 0 && node.shard_group.is_on() && !session.info.is_router.load(Relaxed)
+    session.db == 0 && node.slots.shard_group.is_on() && !session.info.is_router.load(Relaxed)
 }
 
 /// Whether such a client asks for the keys of whole databases too.

@@ -7,7 +7,6 @@ use crate::routed::NOT_MASTER;
 use crate::{CommandRef, Node, Session, Worker};
 use commands::CommandError;
 use ha::Access;
-use replay::Roster;
 use resp::Args;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::MonoMs;
@@ -90,18 +89,6 @@ impl Node {
     pub fn tend_routers(&self, now: MonoMs) {
         if self.routed.begin_wait(now) {
             self.routed.replay.log_routers(self, self.routed.router_id());
-        }
-    }
-
-    /// Slots are about to move from or to this shard. `source` is the record of the routers of the shard that they come from.
-    pub fn expect_routers(&self, source: Option<&[u8]>) {
-        let (now, routers) = (self.base.now().mono(), &self.routed.replay.routers);
-        let rosters = [
-            routers.roster(self.routed.router_id(), now),
-            source.map(Roster::decode).unwrap_or_default(),
-        ];
-        if self.shard_group.is_on() && self.routed.begin_wait(now) {
-            routers.expect(now, &rosters, source.is_some() && !self.cluster.has_slots());
         }
     }
 }

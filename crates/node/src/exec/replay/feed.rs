@@ -33,7 +33,7 @@ pub(crate) fn has_missed(
     args: &Args<'_>,
 ) -> Result<bool, CommandError> {
     let topic = TOPICS.into_iter().find(|it| args.is(0, WORDS[*it as usize].0));
-    let topic = topic.filter(|_| node.shard_group.is_on()).ok_or(CommandError::SYNTAX)?;
+    let topic = topic.filter(|_| node.slots.shard_group.is_on()).ok_or(CommandError::SYNTAX)?;
     let names = BTreeSet::from_iter(args.tail(1).iter());
     if !names.is_empty() {
         check_permission(node, session, args)?;
@@ -59,7 +59,7 @@ pub(crate) fn change(
 ) -> Result<(), CommandError> {
     let added = TOPICS.into_iter().find(|it| args.is(0, WORDS[*it as usize].0));
     let removed = TOPICS.into_iter().find(|it| args.is(0, WORDS[*it as usize].1));
-    if !node.shard_group.is_on() || (added.or(removed).is_none() && !args.is(0, "ping")) {
+    if !node.slots.shard_group.is_on() || (added.or(removed).is_none() && !args.is(0, "ping")) {
         return Err(CommandError::SYNTAX);
     }
     if !node.ha.in_sync().is_serving() {

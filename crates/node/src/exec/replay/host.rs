@@ -28,11 +28,11 @@ impl Host for Node {
     }
 
     fn is_shard(&self) -> bool {
-        self.shard_group.is_on()
+        self.slots.shard_group.is_on()
     }
 
     fn has_slots(&self) -> bool {
-        self.cluster.has_slots()
+        self.slots.cluster.has_slots()
     }
 
     fn now(&self) -> stdx::MonoMs {
@@ -73,7 +73,7 @@ impl Host for Node {
     fn deliver(&self, position: u64, message: replay::Message<'_>) {
         let audience = Audience::Numbered(position);
         let table =
-            if self.shard_group.is_on() { &self.routed.feeds } else { &self.messages.pubsub };
+            if self.slots.shard_group.is_on() { &self.routed.feeds } else { &self.messages.pubsub };
         table.publish_to(audience, &message.into(), 0, &mut Vec::new());
     }
 

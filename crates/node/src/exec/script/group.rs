@@ -71,7 +71,7 @@ impl Node {
     /// have sent only to the others. No stripe may be held.
     pub fn adopt_scripts(&self, copy: &[u8]) {
         let _held = self.keyspace.hold(StripeMask::of(0));
-        let (scripts, is_new) = (&self.scripts, !self.cluster.has_slots());
+        let (scripts, is_new) = (&self.scripts, !self.slots.cluster.has_slots());
         let mut cache = lock(&scripts.cache);
         let is_news = |change: &ScriptChange<'_>| match change {
             ScriptChange::Flush => is_new,

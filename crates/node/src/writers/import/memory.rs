@@ -49,14 +49,14 @@ impl ImportApplier {
 
         if needed > room
             && settings.evicts()
-            && (node.shard_group.is_on() || !node.access.group_settings.is_on())
+            && (node.slots.shard_group.is_on() || !node.access.group_settings.is_on())
         {
             let rule = settings.evictable();
             let may_go = |db, entry: &Entry| {
                 let db = if db == 0 { Database::split(entry.key()).0.number().into() } else { db };
                 (!rule.volatile || entry.stamp().is_some()) && rule.has_database(db)
             };
-            let own = (0..SLOTS).filter(|slot| !node.moves.is_importing(*slot)).collect();
+            let own = (0..SLOTS).filter(|slot| !node.slots.moves.is_importing(*slot)).collect();
             let mut keys = node.base.keys_of(node.keyspace.hold(StripeMask::default()));
             // Both sizes are estimates, and a failure after the evictions would be the worst outcome.
             room = room.max((room + slot_bytes(&mut keys, &own, may_go)) / 10 * 9);

@@ -54,7 +54,7 @@ pub fn why_set_aside(node: &Node, tools: &Tools, same_history: bool) -> Option<C
         return (!same_history).then_some(Cause::Source(replid, offset));
     }
     // A replica that moves to another shard leaves its data with the old one.
-    (!config.is_cache() && link.would_lose_writes() && !node.has_only_foreign_keys())
+    (!config.is_cache() && link.would_lose_writes() && !node.slots.has_only_foreign_keys())
         .then_some(Cause::Diverged(replid, offset))
 }
 

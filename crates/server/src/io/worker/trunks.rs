@@ -135,7 +135,7 @@ pub(super) fn take_handshake(
     if !args.is(2, VERSION) || timeout_ms.is_none() {
         reply.error("ERR Unsupported version of channels, or invalid heartbeat timeout");
     } else if !args.at(4).is_empty()
-        && let Err(error) = node.confirm_identity(args.at(4))
+        && let Err(error) = node.slots.confirm_identity(args.at(4))
     {
         reply.error_bytes(error.bytes());
     } else {
@@ -162,7 +162,7 @@ impl EventLoop {
             return node.base.stats.count_rejected();
         }
         stream.deregister(self.poll.registry());
-        let shares_login = node.access.is_machine() || node.cluster().is_on();
+        let shares_login = node.access.is_machine() || node.slots.cluster.is_on();
         let welcome =
             Welcome { run_id: &node.base.run_id, shares_login, pool_bytes: pool_bytes(node) };
         self.add_trunk(Inbound {

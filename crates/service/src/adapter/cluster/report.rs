@@ -58,7 +58,7 @@ impl Reporter {
         formation: &Formation,
         health: &mut Health,
     ) -> controller::Standing {
-        let standing = node.drive_cluster(|machine, _| machine.standing());
+        let standing = node.slots.drive_cluster(|machine, _| machine.standing());
         let shard = shard_of(&standing);
         let lead = shard.and(lead_of(formation.me().id, &standing));
         let has_slots = standing.record.as_ref().is_some_and(|it| !it.ledger.owned.is_empty());
@@ -127,7 +127,7 @@ impl Reporter {
     }
 
     fn follow_import(&mut self, node: &Node) {
-        let import = self.import.and_then(|id| node.moves().list(Some(&id)).pop());
+        let import = self.import.and_then(|id| node.slots.moves.list(Some(&id)).pop());
         if let Some(ended) = import.filter(|it| it.ended.is_some()) {
             (self.import, self.report.failure) =
                 (None, Some(ended.error).filter(|why| !why.is_empty()));
