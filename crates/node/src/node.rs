@@ -14,11 +14,14 @@ use keyspace::Keyspace;
 use replication::Log;
 use std::sync::{Arc, OnceLock};
 
-/// A data node, shared by workers and jobs. Each part owns its state, and drivers use the parts' methods.
+/// A data node or a sentinel, shared by workers and jobs.
+///
+/// Each part owns its state, and drivers call the parts directly. The node's own methods are the flows, which need a session or a
+/// worker, or join parts that do not know each other.
 pub struct Node {
     /// What all parts share.
     pub base: Arc<Base>,
-    /// The base's keyspace. Every request uses this field and the next two.
+    /// The base's keyspace. Nearly every flow uses this field and the next two.
     pub keyspace: Arc<Keyspace>,
     /// The base's log.
     pub log: Arc<Log>,
@@ -26,55 +29,34 @@ pub struct Node {
     pub ha: Arc<ha::State>,
     /// The RDB and the AOF.
     pub storage: Arc<Storage>,
-    pub(crate) key_counts: crate::command::status::LastSums,
-    /// Users.
-    pub access: Arc<Access>,
     /// All connections.
     pub clients: Arc<Clients>,
+    /// The limits on memory, and what gives way to them.
+    pub memory: Arc<Memory>,
+    /// Users.
+    pub access: Arc<Access>,
     /// Subscriptions and tracked keys.
     pub messages: Arc<Messages>,
     /// What is kept for routers.
     pub routed: Arc<Routed>,
-
-    /// Blocked connections.
-    pub(crate) blocking: Blocking,
-    pub(crate) migrations: crate::Migrations,
-    pub(crate) scripts: crate::Scripts,
-    pub(crate) queue_watch: crate::command::queue_watch::QueueWatch,
     /// This node's place in a cluster.
     pub slots: Arc<Slots>,
-    /// The limits on memory, and what gives way to them.
-    pub memory: Arc<Memory>,
-    /// How far active expiry has come.
-    pub(crate) expiry: crate::writers::expiry::Expiry,
-    /// Set when this node is a sentinel.
-    pub(crate) sentinel: OnceLock<Box<dyn SentinelMode>>,
-    pub(crate) data_host: Option<Arc<dyn crate::DataHost>>,
-}
-
-macro_rules! parts {
-    ($($(#[$doc:meta])* $name:ident: $type:ty,)*) => {
-        impl Node {
-            $($(#[$doc])* #[inline] pub fn $name(&self) -> &$type {
-                std::borrow::Borrow::borrow(&self.$name)
-            })*
-        }
-    };
-}
-
-parts! {
-
-    /// Keys on their way to other servers.
-    migrations: crate::Migrations,
+    /// Blocked clients.
+    pub blocking: Blocking,
     /// Scripts and functions.
-    scripts: crate::Scripts,
+    pub scripts: crate::Scripts,
+    pub(crate) expiry: crate::writers::expiry::Expiry,
+    pub(crate) reports: crate::command::Reports,
+    /// Set if this node is a sentinel.
+    pub(crate) sentinel: OnceLock<Box<dyn SentinelMode>>,
+    pub(crate) data_host: Option<Arc<dyn DataHost>>,
 }
 
 impl Node {
     /// An empty node. A sentinel has no `data_host`.
     pub fn new(options: NodeOptions, data_host: Option<Arc<dyn crate::DataHost>>) -> Node {
         let base = Arc::new(Base::new(options, &registry().specs));
-        let config = &base.shared_settings().config;
+
         let storage = Storage::new(&base, data_host.clone().map(|host| host as _));
         let clients = Clients::new(&base);
         let memory = Memory::new(&base, &storage, &clients);
@@ -83,18 +65,17 @@ impl Node {
         let routed = Routed::new(&base, &access);
         let slots = Slots::new(&base, &messages, &routed);
         Node {
+            blocking: Blocking::new(&base, &storage, &clients),
             keyspace: Arc::clone(&base.keyspace),
             log: Arc::clone(&base.log),
             ha: Arc::clone(&base.ha),
-            key_counts: Default::default(),
+
             storage,
             clients,
             messages,
             routed,
-            blocking: Blocking::default(),
-            migrations: crate::Migrations::default(),
             scripts: crate::Scripts::default(),
-            queue_watch: crate::command::queue_watch::QueueWatch::new(config.cluster_enabled),
+            reports: crate::command::Reports::new(base.settings().config.cluster_enabled),
             slots,
             memory,
             expiry: Default::default(),

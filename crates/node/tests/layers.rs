@@ -10,9 +10,6 @@ const FLOWS: [&str; 4] = ["exec", "writers", "failover", "command"];
 const OTHERS: [&str; 6] = ["lib.rs", "data_host.rs", "node.rs", "testkit.rs", "tests.rs", "tests"];
 const TYPES_OF_FLOWS: [&str; 4] = ["Node", "NodeCtx", "Session", "Worker"];
 
-/// Files of parts that still break the rules. This list may only shrink.
-const EXCEPTIONS: &[&str] = &[];
-
 fn files(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| files(&entry.unwrap().path())).collect(),
@@ -34,8 +31,7 @@ fn a_part_and_its_tests_know_only_earlier_parts() {
             let text = std::fs::read_to_string(&path).unwrap();
             let mut code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
             let broken = code.find(|line| breaks_rules(line, &PARTS[..=rank]));
-            let is_exception = EXCEPTIONS.iter().any(|it| path.ends_with(it));
-            assert_eq!(broken.is_some(), is_exception, "{path:?}: {broken:?}");
+            assert_eq!(broken, None, "{path:?}");
         }
     }
 }

@@ -151,7 +151,7 @@ impl Base {
         }
     }
 
-    /// Changes whenever [`Node::settings`] does.
+    /// Changes whenever [`Base::settings`] does.
     #[inline]
     pub fn settings_version(&self) -> u64 {
         self.version.load(Ordering::Acquire)

@@ -318,7 +318,8 @@ fn unblock(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let id = stdx::parse_i64(args.at(2)).ok_or(CommandError::NOT_INTEGER)?;
     let client = u64::try_from(id).ok().and_then(|id| cx.node.clients.by_public_id(id));
     let blocked = client.and_then(|client| cx.node.blocking.of_client(client.id));
-    let ended = blocked.is_some_and(|blocked| cx.node.end_wait_holding_all(cx.keys, &blocked, how));
+    let ended = blocked
+        .is_some_and(|blocked| cx.node.blocking.end_wait_holding_all(cx.keys, &blocked, how));
     cx.reply.integer(i64::from(ended));
     Ok(After::Done)
 }

@@ -84,7 +84,7 @@ const DUMP: Command<NodeFn> = Command::new(
         .since("7.0.0")
         .doc("O(n) for n functions", "Returns all libraries as a payload."),
     |cx, _| {
-        let sources = cx.node.function_sources();
+        let sources = cx.node.scripts.function_sources();
         let compress = cx.worker.settings.env.compress;
         let payload = persistence::dump::function_dump_payload(
             sources.iter().map(Vec::as_slice),
@@ -343,12 +343,6 @@ fn is_client(cx: &NodeCtx<'_, '_>) -> bool {
 }
 
 impl Node {
-    /// The sources of all libraries.
-    pub fn function_sources(&self) -> Vec<Vec<u8>> {
-        let functions = lock(&self.scripts.functions);
-        functions.libraries.values().map(|library| library.source.clone()).collect()
-    }
-
     /// Adds a library; returns its name. The error is a reply's text. No function may be running. Only what a client
     /// sends is `timed`: what a master or a file has was loaded once, and a slow moment must not lose it.
     pub fn load_functions(
@@ -390,10 +384,5 @@ impl Node {
             (&self.base.shared_settings().memory, lock(&self.scripts.functions));
         functions.growth_max = self.memory.library_growth_max(budget).filter(|_| is_client);
         functions
-    }
-
-    /// Removes all libraries.
-    pub fn flush_functions(&self) {
-        lock(&self.scripts.functions).flush();
     }
 }

@@ -31,17 +31,12 @@ impl Node {
             "switchover"
         } else if self.ha.paused(now.unix(), true) {
             "paused"
-        } else if self.has_busy_script() {
+        } else if self.scripts.is_busy() {
             "busy-script"
         } else if self.memory.is_out_of_memory() {
             "out-of-memory"
         } else {
             return None;
         })
-    }
-
-    /// Whether a script has run past `busy-reply-threshold`.
-    pub fn has_busy_script(&self) -> bool {
-        self.scripts.is_busy()
     }
 }

@@ -80,3 +80,18 @@ pub(crate) fn subcommand_error(args: &resp::Args<'_>, command: &str) -> commands
         b" HELP.",
     ])
 }
+
+/// What INFO and the metrics remember between two requests.
+pub(crate) struct Reports {
+    key_counts: status::LastSums,
+    queue_watch: queue_watch::QueueWatch,
+}
+
+impl Reports {
+    pub fn new(is_cluster: bool) -> Reports {
+        Reports {
+            key_counts: Default::default(),
+            queue_watch: queue_watch::QueueWatch::new(is_cluster),
+        }
+    }
+}

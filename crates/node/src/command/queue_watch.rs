@@ -4,7 +4,7 @@
 //! A replica searches too, and therefore knows the queues as soon as it is promoted.
 
 use crate::exec::block::WaitFor;
-use crate::{Node, lock};
+use crate::{Blocking, Node, lock};
 use keyspace::{Database, key_hash_slot};
 use queues::local::{Busy, Local, Pass};
 use queues::{Detector, Key, Library, Queue, Reading, Waiter};
@@ -62,8 +62,8 @@ impl Search {
 impl Node {
     /// Goes on with the pass that a scrape has begun, if any.
     pub fn search_queues(&self) {
-        if let Ok(mut search) = self.queue_watch.0.try_lock() {
-            let (now, gives_up) = (self.base.now(), || self.has_busy_script());
+        if let Ok(mut search) = self.reports.queue_watch.0.try_lock() {
+            let (now, gives_up) = (self.base.now(), || self.scripts.is_busy());
             let mut store = Local { space: &self.keyspace, now: now.unix().0, gives_up: &gives_up };
             // The next round tries again.
             _ = search.step(&mut store, now.mono().0);
@@ -75,10 +75,10 @@ impl Node {
         if self.storage.persistence.is_loading() {
             return None;
         }
-        let (now, gives_up) = (self.base.now(), || self.has_busy_script());
+        let (now, gives_up) = (self.base.now(), || self.scripts.is_busy());
         let mut store = Local { space: &self.keyspace, now: now.unix().0, gives_up: &gives_up };
-        let waiters = self.queue_waiters();
-        let mut search = lock(&self.queue_watch.0);
+        let waiters = self.blocking.queue_waiters();
+        let mut search = lock(&self.reports.queue_watch.0);
         search.detector.set_patterns(&self.base.settings().config.queue_keys);
         search.detector.see_waiters(&mut store, waiters.keys()).ok()?;
         search.pass.get_or_insert_default();
@@ -103,23 +103,6 @@ impl Node {
         })
     }
 
-    /// How many clients are blocked to take something from each key. XREAD takes nothing.
-    fn queue_waiters(&self) -> BTreeMap<Waiter, u64> {
-        let mut counts = BTreeMap::new();
-        for blocked in self.blocking.all().iter().filter(|blocked| blocked.is_pop()) {
-            let WaitFor::Keys { command, args, block, .. } = &blocked.what else { continue };
-            let args = args.as_args();
-            let group =
-                (1..args.len()).find(|&at| args.is(at, "group")).and_then(|at| args.get(at + 1));
-            let group = group.filter(|_| command.spec.name == "xreadgroup");
-            for key in &block.keys {
-                let key = Key { db: blocked.db as u32, name: key.to_vec() };
-                *counts.entry(Waiter { key, group: group.map(Vec::from) }).or_default() += 1;
-            }
-        }
-        counts
-    }
-
     /// Whether the user could ask for the queue's length. In a whole database, a key pattern may match either name of the key.
     fn may_name(&self, user: &[u8], queue: &Queue) -> bool {
         let name: &[u8] = if queue.library == Library::Stream { b"xlen" } else { b"llen" };
@@ -133,5 +116,24 @@ impl Node {
             let args = resp::OwnedArgs::from_parts(&[name, key]);
             self.access.check_user(&user, queue.db() as usize, command, &args.as_args()).is_ok()
         })
+    }
+}
+
+impl Blocking {
+    /// How many clients are blocked to take something from each key. XREAD takes nothing.
+    fn queue_waiters(&self) -> BTreeMap<Waiter, u64> {
+        let mut counts = BTreeMap::new();
+        for blocked in self.all().iter().filter(|blocked| blocked.is_pop()) {
+            let WaitFor::Keys { command, args, block, .. } = &blocked.what else { continue };
+            let args = args.as_args();
+            let group =
+                (1..args.len()).find(|&at| args.is(at, "group")).and_then(|at| args.get(at + 1));
+            let group = group.filter(|_| command.spec.name == "xreadgroup");
+            for key in &block.keys {
+                let key = Key { db: blocked.db as u32, name: key.to_vec() };
+                *counts.entry(Waiter { key, group: group.map(Vec::from) }).or_default() += 1;
+            }
+        }
+        counts
     }
 }

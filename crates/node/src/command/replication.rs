@@ -428,15 +428,15 @@ fn wait_for(cx: &mut NodeCtx<'_, '_>, policy: Policy, until: Option<UnixMs>) -> 
     let position = cx.session.last_write;
     let progress = cx.node.ha.commit().check(policy, position);
     if progress.released || cx.in_exec {
-        cx.node.durability_reply(cx.reply, policy, position, progress);
+        cx.node.blocking.durability_reply(cx.reply, policy, position, progress);
         return Ok(After::Done);
     }
-    let ticket = cx.node.block_on_durability(cx.worker, cx.session, policy, until);
+    let ticket = cx.node.blocking.block_on_durability(cx.worker, cx.session, policy, until);
     cx.node.ha().master_input(cx.worker.now.mono(), MasterInput::RequestAcks, None);
     cx.worker.log_grew = true;
     // No stripe is held: a change of the role may have ended all waits just before this one began.
     if let Some(blocked) = cx.node.blocking.get(ticket).filter(|_| cx.node.ha.is_replica()) {
-        cx.node.end_wait(&blocked, crate::exec::block::EndWait::Role);
+        cx.node.blocking.end_wait(&blocked, crate::exec::block::EndWait::Role);
     }
     // An acknowledgement may have come between the look and the wait, or the file's end.
     cx.node.open_gate();

@@ -136,7 +136,7 @@ fn shutdown(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         return Err(cx.node.scripts.busy_error());
     }
     // First in line, then the news: it may fail at once.
-    cx.node.block_on_shutdown(cx.worker, cx.session);
+    cx.node.blocking.block_on_shutdown(cx.worker, cx.session);
     cx.node.base.control.shutdown(how);
     Ok(After::Blocked)
 }
@@ -450,7 +450,7 @@ impl Node {
         if let State::Blocked(waiting) = session.enter(State::Ready)
             && let Some(blocked) = self.blocking.get(waiting.ticket)
         {
-            self.forget_wait(&blocked);
+            self.blocking.forget_wait(&blocked);
         }
         self.routed.close(&session.info, &mut session.routed);
         self.clients.forget_older(&session.info);

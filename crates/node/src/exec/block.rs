@@ -3,7 +3,7 @@
 //! A waiting connection is one object with a claim. Whoever wins the claim answers it: the push
 //! that serves it, its time-out, CLIENT UNBLOCK, its own end, or a change of role.
 
-mod claim;
+pub(super) mod claim;
 #[cfg(test)]
 mod tests;
 
@@ -11,8 +11,8 @@ use self::claim::Claim;
 use crate::exec::connection::BlockedOn;
 use crate::exec::registry::CommandRef;
 use crate::exec::worker::Worker;
-use crate::{Message, Node, UserCell, lock};
-use commands::{Block, Group};
+use crate::{Base, Clients, Message, Migrations, Storage, UserCell, lock};
+use commands::Block;
 use keyspace::{Keys, StripeMask};
 use replication::Position;
 use replication::commit::{Policy, Progress, Replicas};
@@ -64,7 +64,7 @@ pub struct Blocked {
     pub what: WaitFor,
     /// Its number, if a router has given it one.
     pub(crate) slip: Option<crate::exec::replay::Slip>,
-    claim: Claim,
+    pub(super) claim: Claim,
 }
 
 impl Blocked {
@@ -83,17 +83,6 @@ impl Blocked {
     }
 }
 
-/// What came of the command of somebody who waited.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Served {
-    /// It ran.
-    Ran,
-    /// It would wait again.
-    Not,
-    /// Its user may not run it any more.
-    Refused,
-}
-
 type DbKey = (usize, Box<[u8]>);
 
 /// With more waiters for a key than this, taking all stripes is cheaper than asking each of them for its own.
@@ -102,8 +91,12 @@ const ASKED_MAX: usize = 64;
 const ROUTER_SILENT_MS: u64 = 130;
 
 /// All waiting connections.
-#[derive(Default)]
 pub struct Blocking {
+    base: Arc<Base>,
+    storage: Arc<Storage>,
+    clients: Arc<Clients>,
+    /// The MIGRATE commands that wait.
+    pub migrations: Migrations,
     by_ticket: Mutex<BTreeMap<u64, Arc<Blocked>>>,
     /// The tickets of those who are told when a key is removed.
     on_removal: Mutex<BTreeMap<DbKey, BTreeSet<u64>>>,
@@ -112,6 +105,16 @@ pub struct Blocking {
 }
 
 impl Blocking {
+    pub(crate) fn new(
+        base: &Arc<Base>,
+        storage: &Arc<Storage>,
+        clients: &Arc<Clients>,
+    ) -> Blocking {
+        let (base, storage, clients) = (Arc::clone(base), Arc::clone(storage), Arc::clone(clients));
+        let (migrations, by_ticket, on_removal, next, count) = Default::default();
+        Blocking { base, storage, clients, migrations, by_ticket, on_removal, next, count }
+    }
+
     /// How many wait.
     pub fn len(&self) -> usize {
         self.count.load(Ordering::Relaxed)
@@ -144,7 +147,7 @@ impl Blocking {
     }
 
     /// Who is told when this key is removed, oldest first.
-    fn told_of_removal(&self, db: usize, key: &[u8]) -> Vec<u64> {
+    pub(super) fn told_of_removal(&self, db: usize, key: &[u8]) -> Vec<u64> {
         lock(&self.on_removal).get(&(db, Box::from(key))).into_iter().flatten().copied().collect()
     }
 
@@ -162,7 +165,7 @@ impl Blocking {
         self.count.store(all.len(), Ordering::Relaxed);
     }
 
-    fn remove(&self, ticket: u64) {
+    pub(super) fn remove(&self, ticket: u64) {
         let mut all = lock(&self.by_ticket);
         for key in all.remove(&ticket).iter().flat_map(|blocked| blocked.keys_on_removal()) {
             let mut told = lock(&self.on_removal);
@@ -204,7 +207,7 @@ pub enum EndWait {
     Gone,
 }
 
-impl Node {
+impl Blocking {
     /// Makes a connection wait; the stripes of the keys are held.
     pub(crate) fn block_on_keys(
         &self,
@@ -215,15 +218,15 @@ impl Node {
         args: OwnedArgs,
         block: Block,
     ) {
-        let ticket = self.blocking.new_ticket();
+        let ticket = self.new_ticket();
         let mut mask = StripeMask::default();
         if let Some(list) = commands::keys_of(command.spec, &args.as_args()) {
             for (at, _) in list {
-                mask.add(self.keyspace.stripe_of(args.as_args().at(at)));
+                mask.add(self.base.keyspace.stripe_of(args.as_args().at(at)));
             }
         }
         for key in &block.keys {
-            let stripe = self.keyspace.stripe_of(key);
+            let stripe = self.base.keyspace.stripe_of(key);
             mask.add(stripe);
             keys.held().stripe(stripe).wait_on(client.db, key, ticket);
         }
@@ -262,14 +265,14 @@ impl Node {
             WaitFor::Shutdown => BlockedOn::Shutdown,
         };
         client.block(ticket, on);
-        self.blocking.add(blocked);
+        self.add(blocked);
     }
 
     /// Notes when a wait is over. Notes of waits that have ended otherwise go when they are the most.
-    fn note_timeout(&self, worker: &mut Worker, until: Option<UnixMs>, ticket: u64) {
+    pub(super) fn note_timeout(&self, worker: &mut Worker, until: Option<UnixMs>, ticket: u64) {
         let Some(until) = until else { return };
-        if worker.timeouts.len() > 2 * self.blocking.len() + 64 {
-            let all = lock(&self.blocking.by_ticket);
+        if worker.timeouts.len() > 2 * self.len() + 64 {
+            let all = lock(&self.by_ticket);
             worker.timeouts.retain(|(_, ticket)| all.contains_key(ticket));
         }
         worker.timeouts.insert((until, ticket));
@@ -283,16 +286,16 @@ impl Node {
         policy: Policy,
         until: Option<UnixMs>,
     ) -> u64 {
-        let (ticket, position) = (self.blocking.new_ticket(), client.last_write);
+        let (ticket, position) = (self.new_ticket(), client.last_write);
         self.note_timeout(worker, until, ticket);
         self.add_blocked(worker, client, ticket, WaitFor::Durable(policy, position));
-        self.ha.commit().add_waiter(ticket, policy, position);
+        self.base.ha.commit().add_waiter(ticket, policy, position);
         ticket
     }
 
     /// Makes a connection wait for the end of the process.
     pub(crate) fn block_on_shutdown(&self, worker: &Worker, client: &mut crate::Session) {
-        self.add_blocked(worker, client, self.blocking.new_ticket(), WaitFor::Shutdown);
+        self.add_blocked(worker, client, self.new_ticket(), WaitFor::Shutdown);
     }
 
     /// Writes the reply of WAIT or WAITAOF.
@@ -305,35 +308,11 @@ impl Node {
     ) {
         if let Some(Replicas::Fsynced(_)) = policy.replicas {
             let local = (progress.released && policy.local.is_some())
-                || self.ha.commit().check(Policy::waitaof(true, 0), position).released;
+                || self.base.ha.commit().check(Policy::waitaof(true, 0), position).released;
             reply.array(2);
             reply.integer(local.into());
         }
         reply.count(progress.replicas);
-    }
-
-    /// Answers the connections whose time is up; call it on the worker that owns them.
-    pub fn expire_waits(&self, worker: &mut Worker, now: UnixMs) {
-        if self.scripts.is_busy() {
-            return;
-        }
-        while let Some(&(until, ticket)) = worker.timeouts.first() {
-            if until > now {
-                break;
-            }
-            worker.timeouts.pop_first();
-            let Some(blocked) = self.blocking.get(ticket) else { continue };
-            if let WaitFor::Keys { block, mask, .. } = &blocked.what
-                && block.until.is_none_or(|until| until > now)
-            {
-                let has_run = self.retry_blocked(worker, blocked.db, block, *mask);
-                let next = if has_run { next_wakeup(block, now) } else { Some(now + 1) };
-                self.note_timeout(worker, next, ticket);
-            } else if !self.end_wait(&blocked, EndWait::Timeout) {
-                // Somebody is just trying to serve it; if that comes to nothing, we are back.
-                worker.timeouts.insert((now + 1, ticket));
-            }
-        }
     }
 
     /// Ends a wait unserved. False if somebody else answers at this moment.
@@ -351,7 +330,7 @@ impl Node {
     /// Recalls the blocked pops of the routers that have missed their last heartbeat.
     pub(crate) fn recall_silent_pops(&self) {
         let now = self.base.now().mono().0;
-        for blocked in self.blocking.all().iter().filter(|it| it.is_pop()) {
+        for blocked in self.all().iter().filter(|it| it.is_pop()) {
             let heard_at = (self.clients.get(blocked.client))
                 .and_then(|it| Some(it.router_heard_at.as_ref()?.load(Ordering::Relaxed)));
             if heard_at.is_some_and(|at| at + ROUTER_SILENT_MS <= now) {
@@ -371,17 +350,17 @@ impl Node {
     /// The connection is gone. Its wait ends also if somebody has the claim just now, who may give it back.
     pub(crate) fn forget_wait(&self, blocked: &Blocked) {
         blocked.claim.close();
-        self.blocking.remove(blocked.ticket);
+        self.remove(blocked.ticket);
         match &blocked.what {
             WaitFor::Keys { block, .. } => self.stop_waiting(blocked, block),
             &WaitFor::Durable(policy, position) => {
-                self.ha.commit().remove_waiter(blocked.ticket, policy, position)
+                self.base.ha.commit().remove_waiter(blocked.ticket, policy, position)
             }
             WaitFor::Shutdown => {}
         }
     }
 
-    /// As [`Node::end_wait`] for a caller that holds all stripes.
+    /// As [`Blocking::end_wait`] for a caller that holds all stripes.
     pub(crate) fn end_wait_holding_all(
         &self,
         keys: &mut Keys<'_>,
@@ -390,7 +369,7 @@ impl Node {
     ) -> bool {
         self.end_wait_by(blocked, how, |block| {
             for key in &block.keys {
-                let stripe = self.keyspace.stripe_of(key);
+                let stripe = self.base.keyspace.stripe_of(key);
                 keys.held().stripe(stripe).stop_waiting(blocked.db, key, blocked.ticket);
             }
         })
@@ -416,9 +395,9 @@ impl Node {
                 }
             }
             &WaitFor::Durable(policy, position) => {
-                self.ha.commit().remove_waiter(blocked.ticket, policy, position);
+                self.base.ha.commit().remove_waiter(blocked.ticket, policy, position);
                 if how == EndWait::Timeout {
-                    let progress = self.ha.commit().check(policy, position);
+                    let progress = self.base.ha.commit().check(policy, position);
                     self.durability_reply(&mut reply, policy, position, progress);
                 }
             }
@@ -437,7 +416,7 @@ impl Node {
             self.base.stats.count_error(text);
             reply.error(text);
         }
-        self.blocking.remove(blocked.ticket);
+        self.remove(blocked.ticket);
         if how != EndWait::Gone {
             self.answer(blocked, reply.into_bytes(), Position::START, false);
         }
@@ -454,7 +433,13 @@ impl Node {
         }
     }
 
-    fn answer(&self, blocked: &Blocked, bytes: Vec<u8>, position: Position, refused: bool) {
+    pub(super) fn answer(
+        &self,
+        blocked: &Blocked,
+        bytes: Vec<u8>,
+        position: Position,
+        refused: bool,
+    ) {
         self.base.tell_worker(
             blocked.worker,
             Message::Unblock {
@@ -467,25 +452,17 @@ impl Node {
         );
     }
 
-    /// Answers those who have waited enough for durability, or wait for a file that was turned off.
-    ///
-    /// Source: redis 7.2 `replication.c:processClientsWaitingReplicas`.
-    pub fn open_gate(&self) {
-        self.ha().advance_in_sync();
-        self.release_waiters();
-    }
-
     pub(crate) fn release_waiters(&self) {
         let aof_off = || self.storage.aof.state() == crate::AofState::Off;
-        for (ticket, progress) in self.ha.commit().take_released(aof_off) {
-            let Some(blocked) = self.blocking.get(ticket) else { continue };
+        for (ticket, progress) in self.base.ha.commit().take_released(aof_off) {
+            let Some(blocked) = self.get(ticket) else { continue };
             let WaitFor::Durable(policy, position) = blocked.what else { continue };
             if !progress.released {
                 self.end_wait(&blocked, EndWait::NoFile);
             } else if blocked.claim.acquire() {
                 let mut reply = Reply::new(blocked.protocol);
                 self.durability_reply(&mut reply, policy, position, progress);
-                self.blocking.remove(blocked.ticket);
+                self.remove(blocked.ticket);
                 self.answer(&blocked, reply.into_bytes(), Position::START, false);
             }
         }
@@ -493,7 +470,7 @@ impl Node {
 
     /// A change of role ends every wait for elements (`-UNBLOCKED`). Call it without locks.
     pub fn end_all_waits(&self) {
-        for blocked in self.blocking.all() {
+        for blocked in self.all() {
             if matches!(blocked.what, WaitFor::Keys { .. }) {
                 self.end_wait(&blocked, EndWait::Role);
             }
@@ -503,12 +480,12 @@ impl Node {
     /// Answers the consumers who wait for one of these keys, which are gone, with `-NOGROUP`: the
     /// removals by the clock, after which nobody else looks at who waits. Call it without locks.
     pub(crate) fn end_waits_of_removed(&self, removed: &[(usize, structures::Entry)]) {
-        if self.blocking.keys_on_removal() == 0 {
+        if self.keys_on_removal() == 0 {
             return;
         }
         for (db, entry) in removed {
-            let tickets = self.blocking.told_of_removal(*db, entry.key());
-            for blocked in tickets.into_iter().filter_map(|ticket| self.blocking.get(ticket)) {
+            let tickets = self.told_of_removal(*db, entry.key());
+            for blocked in tickets.into_iter().filter_map(|ticket| self.get(ticket)) {
                 let WaitFor::Keys { args, .. } = &blocked.what else { continue };
                 let args = args.as_args();
                 let group = (0..args.len()).find(|at| args.is(*at, "group"));
@@ -532,7 +509,7 @@ impl Node {
         let mut reply = Reply::new(blocked.protocol);
         reply.error_bytes(error.bytes());
         self.base.stats.count_error(error.text());
-        self.blocking.remove(blocked.ticket);
+        self.remove(blocked.ticket);
         self.answer(blocked, reply.into_bytes(), Position::START, false);
     }
 
@@ -546,94 +523,31 @@ impl Node {
     ) -> StripeMask {
         let mut mask = keys.held().mask();
         for (db, key) in dbs.flat_map(|db| names.iter().map(move |key| (db, key))) {
-            let stripe = self.keyspace.stripe_of(key);
+            let stripe = self.base.keyspace.stripe_of(key);
             let tickets = keys.held().stripe(stripe).waiters_of(db, key);
             if tickets.len() > ASKED_MAX {
-                return self.keyspace.all();
+                return self.base.keyspace.all();
             }
             for ticket in tickets {
-                let Some(blocked) = self.blocking.get(ticket) else { continue };
+                let Some(blocked) = self.get(ticket) else { continue };
                 let WaitFor::Keys { command, mask: others, .. } = &blocked.what else { continue };
                 if matches!(command.spec.name, "blmove" | "brpoplpush") {
                     // What it moves may serve somebody else, and so on, on any keys.
-                    return self.keyspace.all();
+                    return self.base.keyspace.all();
                 }
                 mask.0 |= others.0;
             }
         }
         mask
     }
-
-    /// Serves those who wait for the keys in `worker.ready`, oldest first, as long as there is
-    /// something for them. Runs under the locks of the push; what they take is appended behind it.
-    pub(crate) fn serve_blocked(&self, worker: &mut Worker, keys: &mut Keys<'_>) {
-        let own_db = keys.db;
-        // The transaction that has brought something may have taken long.
-        keys.options.now = worker.now.unix();
-        while let Some((db, key)) = worker.ready.pop_front() {
-            let stripe = self.keyspace.stripe_of(&key);
-            if !keys.held().mask().has(stripe) {
-                continue;
-            }
-            let tickets = keys.held().stripe(stripe).waiters_of(db, &key);
-            for ticket in tickets {
-                keys.db = db;
-                let Some(blocked) = self.blocking.get(ticket) else {
-                    keys.held().stripe(stripe).stop_waiting(db, &key, ticket);
-                    continue;
-                };
-                let WaitFor::Keys { command, block, mask, .. } = &blocked.what else { continue };
-                if !keys.held().mask().covers(*mask)
-                    || !(block.on_removal || right_type(keys, &key, command.spec.group))
-                {
-                    continue;
-                }
-                let client = self.clients.get(blocked.client);
-                if client.is_some_and(|client| client.killed.load(Ordering::Relaxed))
-                    || !blocked.claim.acquire()
-                {
-                    continue;
-                }
-                let mut reply = Reply::new(blocked.protocol);
-                let (served, position) = self.run_served(worker, keys, &blocked, &mut reply);
-                if served == Served::Not {
-                    blocked.claim.release();
-
-                    continue;
-                }
-                for name in &block.keys {
-                    let at = self.keyspace.stripe_of(name);
-                    keys.held().stripe(at).stop_waiting(db, name, ticket);
-                }
-                self.blocking.remove(ticket);
-                let position = position.unwrap_or(Position::START);
-                self.answer(&blocked, reply.into_bytes(), position, served == Served::Refused);
-                let is_emptied = !block.on_removal && keys.view(&key).is_none();
-                if is_emptied && self.blocking.told_of_removal(db, &key).is_empty() {
-                    break;
-                }
-            }
-        }
-        keys.db = own_db;
-    }
 }
 
 /// The wait's timeout or its next timed retry, whichever comes first.
-fn next_wakeup(block: &Block, now: UnixMs) -> Option<UnixMs> {
+pub(super) fn next_wakeup(block: &Block, now: UnixMs) -> Option<UnixMs> {
     let retry = block.retry_ms.map(|ms| UnixMs(now.0.saturating_add(ms.max(1))));
     block.until.into_iter().chain(retry).min()
 }
 
 fn user_of(client: &crate::Session) -> Option<Arc<UserCell>> {
     (!client.caller.is_replay()).then(|| Arc::clone(&client.user))
-}
-
-/// A key that has become something else serves nobody, nor does one whose time has come.
-fn right_type(keys: &Keys<'_>, key: &[u8], group: Group) -> bool {
-    match keys.view(key).map(structures::Entry::value) {
-        Some(structures::ValueRef::List(_)) => group == Group::List,
-        Some(structures::ValueRef::Zset(_)) => group == Group::SortedSet,
-        Some(structures::ValueRef::Stream(_)) => group == Group::Stream,
-        _ => false,
-    }
 }

@@ -104,7 +104,7 @@ impl Node {
         }
     }
 
-    /// [`Node::check_user`] for a connection. In a pinned database, key patterns may match the stored names or the plain ones.
+    /// [`Access::check_user`] for a connection. In a pinned database, key patterns may match the stored names or the plain ones.
     #[inline]
     pub(crate) fn check_client(
         &self,

@@ -54,4 +54,12 @@ impl Node {
             self.open_gate();
         }
     }
+
+    /// Answers those who have waited enough for durability, or wait for a file that was turned off.
+    ///
+    /// Source: redis 7.2 `replication.c:processClientsWaitingReplicas`.
+    pub fn open_gate(&self) {
+        self.ha().advance_in_sync();
+        self.blocking.release_waiters();
+    }
 }

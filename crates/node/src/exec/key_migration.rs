@@ -84,6 +84,36 @@ impl Migrations {
     pub fn connection_closed(&self) {
         self.connections.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
     }
+
+    /// True if a command, whose stripes are held, has to wait because it may change a key that is on its
+    /// way.
+    #[inline]
+    pub(crate) fn holds(&self, session: &Session, command: CommandRef, args: &Args<'_>) -> bool {
+        // Whoever sends a key off does so under its stripe.
+        self.count.load(Relaxed) > 0 && self.is_migrating(session, command, args)
+    }
+
+    #[cold]
+    fn is_migrating(&self, session: &Session, command: CommandRef, args: &Args<'_>) -> bool {
+        let flags = command.spec.flags;
+        if session.arrived.is_some() || !flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE) {
+            return false;
+        }
+        let mut inner = lock(&self.inner);
+        let named = || keys_of(command.spec, args).unwrap_or_default();
+        let waits = if flags.contains(Flags::WRITE | Flags::ALL_STRIPES) {
+            !inner.keys.is_empty()
+        } else {
+            named().iter().any(|&(at, _)| inner.keys.contains(&(session.db, args.at(at).into())))
+        };
+        inner.somebody_waits |= waits;
+        waits
+    }
+
+    /// Whether any MIGRATE is in progress.
+    pub(crate) fn any(&self) -> bool {
+        self.count.load(Relaxed) > 0
+    }
 }
 
 impl Node {
@@ -102,7 +132,7 @@ impl Node {
         session.select(db);
         session.protocol = cx.session.protocol;
         session.reply_mode = cx.session.reply_mode;
-        let mut inner = lock(&self.migrations.inner);
+        let mut inner = lock(&self.blocking.migrations.inner);
         if !stay {
             for Sent { key, changed, .. } in &keys {
                 let stripe = self.keyspace.stripe_of(key);
@@ -115,7 +145,7 @@ impl Node {
         let waiting = Waiting { ticket, client, worker, session, args, keys, stay };
         inner.on_the_way.insert(ticket, waiting);
         drop(inner);
-        self.migrations.count.fetch_add(1, Relaxed);
+        self.blocking.migrations.count.fetch_add(1, Relaxed);
         if self.ha.in_sync().is_on() && !self.ha.is_replica() {
             cx.session.copies = self.ha.in_sync().for_read();
             parcel.copies = cx.session.copies;
@@ -124,40 +154,10 @@ impl Node {
         self.data_host().send_keys(parcel, worker, ticket);
     }
 
-    /// True if a command, whose stripes are held, has to wait because it may change a key that is on its
-    /// way.
-    #[inline]
-    pub(crate) fn waits_for_migration(
-        &self,
-        session: &Session,
-        command: CommandRef,
-        args: &Args<'_>,
-    ) -> bool {
-        // Whoever sends a key off does so under its stripe.
-        self.migrations.count.load(Relaxed) > 0 && self.is_migrating(session, command, args)
-    }
-
-    #[cold]
-    fn is_migrating(&self, session: &Session, command: CommandRef, args: &Args<'_>) -> bool {
-        let flags = command.spec.flags;
-        if session.arrived.is_some() || !flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE) {
-            return false;
-        }
-        let mut inner = lock(&self.migrations.inner);
-        let named = || keys_of(command.spec, args).unwrap_or_default();
-        let waits = if flags.contains(Flags::WRITE | Flags::ALL_STRIPES) {
-            !inner.keys.is_empty()
-        } else {
-            named().iter().any(|&(at, _)| inner.keys.contains(&(session.db, args.at(at).into())))
-        };
-        inner.somebody_waits |= waits;
-        waits
-    }
-
     /// The other server has answered, or will not. Call it on the worker that [`crate::PeerHost::send_keys`] was
     /// told.
     pub fn end_migration(&self, worker: &mut Worker, ticket: u64, delivery: Delivery) {
-        let waiting = lock(&self.migrations.inner).on_the_way.remove(&ticket);
+        let waiting = lock(&self.blocking.migrations.inner).on_the_way.remove(&ticket);
         let Some(mut waiting) = waiting else { return };
         let keys = Arc::clone(&waiting.keys);
         waiting.session.arrived = Some(Box::new(Arrived { keys, delivery: Some(delivery) }));
@@ -166,19 +166,14 @@ impl Node {
 
     /// Tries those again that a pause or a taken stripe held back; for the housekeeping of every worker.
     pub fn resume_migrations(&self, worker: &mut Worker) {
-        if self.migrations.count.load(Relaxed) == 0 {
+        if self.blocking.migrations.count.load(Relaxed) == 0 {
             return;
         }
-        let paused = std::mem::take(&mut lock(&self.migrations.inner).paused);
+        let paused = std::mem::take(&mut lock(&self.blocking.migrations.inner).paused);
         let (mine, others): (Vec<_>, Vec<_>) =
             paused.into_iter().partition(|waiting| waiting.worker == worker.index);
-        lock(&self.migrations.inner).paused.extend(others);
+        lock(&self.blocking.migrations.inner).paused.extend(others);
         mine.into_iter().for_each(|waiting| self.finish_migration(worker, waiting));
-    }
-
-    /// Whether any MIGRATE is in progress.
-    pub(crate) fn has_migrations(&self) -> bool {
-        self.migrations.count.load(Relaxed) > 0
     }
 
     /// The second run.
@@ -189,13 +184,13 @@ impl Node {
         if let Next::Hold(_) | Next::Park(_) =
             self.handle(worker, &mut waiting.session, &args, &mut reply)
         {
-            lock(&self.migrations.inner).paused.push(waiting);
+            lock(&self.blocking.migrations.inner).paused.push(waiting);
             return;
         }
         if !waiting.stay {
             self.let_keys_go(waiting.session.db, &waiting.keys);
         }
-        self.migrations.count.fetch_sub(1, Relaxed);
+        self.blocking.migrations.count.fetch_sub(1, Relaxed);
         self.base.tell_worker(
             waiting.worker,
             Message::Unblock {
@@ -213,7 +208,7 @@ impl Node {
             let (key, flag) = (key.clone(), Arc::clone(changed));
             self.clients.clean_up(Cleanup::Unwatch { db, key, flag });
         }
-        let mut inner = lock(&self.migrations.inner);
+        let mut inner = lock(&self.blocking.migrations.inner);
         for sent in keys {
             inner.keys.remove(&(db, sent.key.clone()));
         }

@@ -172,7 +172,7 @@ impl Node {
                 "move" | "copy" => 0..self.keyspace.databases(),
                 _ => db..db + 1,
             };
-            let wider = self.mask_with_waiters(&mut keys, dbs, &names);
+            let wider = self.blocking.mask_with_waiters(&mut keys, dbs, &names);
             if mask.covers(wider) {
                 return Ok(keys.into_held());
             }

@@ -81,7 +81,7 @@ impl Node {
         is_left: impl Fn(&Args<'_>) -> bool,
     ) {
         out.clear();
-        let mut last = self.last_command(session);
+        let mut last = session.last_command();
         for index in 0..batch.len() {
             let args = batch.args(index, bytes);
             if is_left(&args) {
@@ -122,12 +122,6 @@ impl Node {
         let members = requests.filter(|one| one.member != 0);
         self.keyspace
             .prefetch_members(members.filter_map(|one| Some((one.db, one.place?, one.member))));
-    }
-
-    /// The command that the connection has run last.
-    #[inline]
-    pub fn last_command(&self, session: &Session) -> Option<CommandRef> {
-        registry().by_index.get(session.info.last_command.load(Relaxed) as usize).copied()
     }
 
     pub(crate) fn find_command(&self, args: &Args<'_>) -> Option<CommandRef> {

@@ -33,7 +33,8 @@ impl Node {
                 cluster::Decision::Refuse,
             );
             if let cluster::Decision::Refuse(redirect) = decision {
-                self.end_wait_with(&blocked, &self.redirection(&routes, &client, redirect));
+                self.blocking
+                    .end_wait_with(&blocked, &self.redirection(&routes, &client, redirect));
             }
         }
     }

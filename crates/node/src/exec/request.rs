@@ -86,7 +86,7 @@ impl Request {
                 return Err(Stop::Redirect(error));
             }
             if any_command(command, args, queue, |it, args| {
-                node.waits_for_migration(session, it, args)
+                node.blocking.migrations.holds(session, it, args)
             }) {
                 return Err(Stop::KeyMigration);
             }

@@ -176,7 +176,7 @@ impl Node {
             tls: false,
         };
         if query.reads_only && (routes.replica || routes.down) {
-            query.reads_only = !self.runs_writing_script(command, args);
+            query.reads_only = !self.scripts.runs_writing_script(command, args);
         }
         let found = || match keys {
             _ if sweep.is_some_and(|sweep| sweep.is_at_target) => Found { here: 0, missing: 1 },
@@ -200,21 +200,6 @@ impl Node {
             }
         }
         Some(self.redirection(routes, &session.info, redirect))
-    }
-
-    /// A script whose first line does not say `no-writes` counts as a write.
-    /// Source: redis 7.0 `eval.c:evalGetCommandFlags`.
-    fn runs_writing_script(&self, command: CommandRef, args: &Args<'_>) -> bool {
-        let flags = match command.spec.name {
-            "eval" => scripting::header::script(args.at(1)).ok().map(|(flags, _)| flags),
-            "evalsha" => self.scripts.get(args.at(1)).map(|script| script.flags),
-            "fcall" => {
-                let functions = crate::lock(&self.scripts.functions);
-                functions.find(&String::from_utf8_lossy(args.at(1))).map(|function| function.flags)
-            }
-            _ => None,
-        };
-        flags.is_some_and(|flags| !flags.compat && !flags.no_writes)
     }
 
     /// With shards, only a master with slots logs a message, which routers' subscribers need after a failover. Any other node sends a

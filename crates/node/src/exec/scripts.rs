@@ -75,7 +75,7 @@ impl Node {
             if self.blocking.is_empty() {
                 return Ok(keys.into_held());
             }
-            let wider = self.mask_with_waiters(&mut keys, db..db + 1, &names);
+            let wider = self.blocking.mask_with_waiters(&mut keys, db..db + 1, &names);
             if mask.covers(wider) {
                 return Ok(keys.into_held());
             }

@@ -1,22 +1,23 @@
-//! The commands of those who have waited for elements of a key, once there may be some.
+//! Serves blocked clients under the stripes of the write that has brought their elements.
 
 use super::request::Request;
 use crate::base::stats::bump;
-use crate::exec::block::{Blocked, Served, WaitFor};
+use crate::exec::block::{Blocked, WaitFor};
 use crate::exec::registry::{CommandRef, Run};
 use crate::exec::session::Caller;
 use crate::memory::requests;
 use crate::messages::tracking::Own;
 use crate::{Node, Worker};
 use acl::Context;
-use commands::{CommandError, Ctx, Effect};
+use commands::{CommandError, Ctx, Effect, Group};
 use keyspace::Keys;
 use replication::Position;
 use resp::{Args, Reply};
+use std::sync::atomic::Ordering;
 
 impl Node {
     /// Runs a blocked client's command, and logs its effects. Also returns their end in the log.
-    pub(crate) fn run_served(
+    fn run_served(
         &self,
         worker: &mut Worker,
         keys: &mut Keys<'_>,
@@ -94,4 +95,83 @@ impl Node {
         let text = self.access.note_denied(now, &client, user, context, denied, command, args);
         Some(CommandError::quoting(&[b"NOPERM ", &text]))
     }
+
+    /// Serves those who wait for the keys in `worker.ready`, oldest first, as long as there is
+    /// something for them. Runs under the locks of the push; what they take is appended behind it.
+    pub(crate) fn serve_blocked(&self, worker: &mut Worker, keys: &mut Keys<'_>) {
+        let own_db = keys.db;
+        // The transaction that has brought something may have taken long.
+        keys.options.now = worker.now.unix();
+        while let Some((db, key)) = worker.ready.pop_front() {
+            let stripe = self.keyspace.stripe_of(&key);
+            if !keys.held().mask().has(stripe) {
+                continue;
+            }
+            let tickets = keys.held().stripe(stripe).waiters_of(db, &key);
+            for ticket in tickets {
+                keys.db = db;
+                let Some(blocked) = self.blocking.get(ticket) else {
+                    keys.held().stripe(stripe).stop_waiting(db, &key, ticket);
+                    continue;
+                };
+                let WaitFor::Keys { command, block, mask, .. } = &blocked.what else { continue };
+                if !keys.held().mask().covers(*mask)
+                    || !(block.on_removal || right_type(keys, &key, command.spec.group))
+                {
+                    continue;
+                }
+                let client = self.clients.get(blocked.client);
+                if client.is_some_and(|client| client.killed.load(Ordering::Relaxed))
+                    || !blocked.claim.acquire()
+                {
+                    continue;
+                }
+                let mut reply = Reply::new(blocked.protocol);
+                let (served, position) = self.run_served(worker, keys, &blocked, &mut reply);
+                if served == Served::Not {
+                    blocked.claim.release();
+
+                    continue;
+                }
+                for name in &block.keys {
+                    let at = self.keyspace.stripe_of(name);
+                    keys.held().stripe(at).stop_waiting(db, name, ticket);
+                }
+                self.blocking.remove(ticket);
+                let position = position.unwrap_or(Position::START);
+                self.blocking.answer(
+                    &blocked,
+                    reply.into_bytes(),
+                    position,
+                    served == Served::Refused,
+                );
+                let is_emptied = !block.on_removal && keys.view(&key).is_none();
+                if is_emptied && self.blocking.told_of_removal(db, &key).is_empty() {
+                    break;
+                }
+            }
+        }
+        keys.db = own_db;
+    }
+}
+
+/// A key that has become something else serves nobody, nor does one whose time has come.
+fn right_type(keys: &Keys<'_>, key: &[u8], group: Group) -> bool {
+    match keys.view(key).map(structures::Entry::value) {
+        Some(structures::ValueRef::List(_)) => group == Group::List,
+        Some(structures::ValueRef::Zset(_)) => group == Group::SortedSet,
+        Some(structures::ValueRef::Stream(_)) => group == Group::Stream,
+        _ => false,
+    }
+}
+
+/// What came of the command of somebody who waited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Served {
+    /// It ran.
+    Ran,
+    /// It would wait again.
+    Not,
+    /// Its user may not run it any more.
+    Refused,
 }

@@ -5,7 +5,7 @@ use crate::exec::connection::State;
 use crate::exec::registry::CommandRef;
 use crate::messages::pubsub::{Event, Topic};
 use crate::routed::session::RoutedSession;
-use crate::{Access, Track, Tracking, UserCell};
+use crate::{Access, Track, Tracking, UserCell, registry};
 use keyspace::WatchFlag;
 use replication::Position;
 use resp::{OwnedArgs, Protocol, Reply};
@@ -127,7 +127,7 @@ pub struct Session {
     pub protocol: Protocol,
     /// Whose connection it is.
     pub user: Arc<UserCell>,
-    /// True once it has logged in, or needs not to; see [`crate::Node::must_authenticate`].
+    /// True once it has logged in, or needs not to; see [`crate::Session::must_authenticate`].
     pub authenticated: bool,
     /// Present if it came beyond the limits for clients.
     pub reservation: Option<Box<crate::clients::reserved::Reservation>>,
@@ -379,5 +379,11 @@ impl Session {
                 event.encode(Some(pattern), reply);
             }
         }
+    }
+
+    /// The command that the connection has run last.
+    #[inline]
+    pub fn last_command(&self) -> Option<CommandRef> {
+        registry().by_index.get(self.info.last_command.load(Relaxed) as usize).copied()
     }
 }

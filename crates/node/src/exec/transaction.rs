@@ -158,7 +158,7 @@ impl Node {
                     let args = args.as_args();
                     for (at, _) in keys_of(command.spec, &args).unwrap_or_default() {
                         let dbs = session.db..session.db + 1;
-                        mask.0 |= self.mask_with_waiters(&mut keys, dbs, &[args.at(at)]).0;
+                        mask.0 |= self.blocking.mask_with_waiters(&mut keys, dbs, &[args.at(at)]).0;
                     }
                 }
             }

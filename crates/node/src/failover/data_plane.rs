@@ -124,9 +124,9 @@ impl DataPlane for Node {
     fn order_clients(&self, order: ClientOrder) {
         match order {
             ClientOrder::Resume => self.base.tell_workers(|| Message::Resume),
-            ClientOrder::ReleaseWaiters => self.release_waiters(),
-            ClientOrder::EndWaits => self.end_all_waits(),
-            ClientOrder::RecallSilentPops => self.recall_silent_pops(),
+            ClientOrder::ReleaseWaiters => self.blocking.release_waiters(),
+            ClientOrder::EndWaits => self.blocking.end_all_waits(),
+            ClientOrder::RecallSilentPops => self.blocking.recall_silent_pops(),
             ClientOrder::NotifyBegun => self.clients.tell_failing_over(),
             ClientOrder::NotifyAborted => self.clients.tell_failed_over(),
             ClientOrder::NotifyMoved => {

@@ -8,18 +8,13 @@
 
 use crate::exec::block::{EndWait, WaitFor};
 use crate::{Node, PauseFor};
-use replication::{Laggards, MasterInput};
+use replication::MasterInput;
 use stdx::MonoMs;
 
 impl Node {
     /// Every replica has acknowledged everything.
     pub fn replicas_have_all(&self, now: MonoMs) -> bool {
-        self.laggards(now).lagging == 0
-    }
-
-    /// How the replicas stand.
-    pub fn laggards(&self, now: MonoMs) -> Laggards {
-        self.ha.repl().master().laggards(now)
+        self.ha.repl().master().laggards(now).lagging == 0
     }
 
     /// Holds writes back, so that the log's end stands still. True if replicas lack some of it then and
@@ -52,7 +47,7 @@ impl Node {
         self.ha.repl().master().hold_pings(false);
         for blocked in self.blocking.all() {
             if matches!(blocked.what, WaitFor::Shutdown) {
-                self.end_wait(&blocked, EndWait::Shutdown);
+                self.blocking.end_wait(&blocked, EndWait::Shutdown);
             }
         }
         self.ha().unpause(PauseFor::Shutdown);

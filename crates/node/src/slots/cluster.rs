@@ -18,7 +18,7 @@ use cluster::{
 };
 use commands::CommandError;
 use config::{ClusterEndpointType, Config};
-use ha::DataPlane;
+
 use resp::Args;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;

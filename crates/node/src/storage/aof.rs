@@ -83,7 +83,7 @@ impl Aof {
         if self.has_error.load(Acquire) { lock(&self.error).clone() } else { None }
     }
 
-    /// True while workers write it ([`Node::write_file`]) rather than the AOF thread.
+    /// True while workers write it ([`Storage::write_file`]) rather than the AOF thread.
     #[inline]
     pub fn is_written_by_workers(&self) -> bool {
         self.by_workers.load(Acquire)

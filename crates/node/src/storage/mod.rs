@@ -43,7 +43,7 @@ impl Storage {
         }
     }
 
-    /// As [`Node::timed`], for a write to the append-only file: it has a second name by what goes on beside it.
+    /// As [`Base::timed`], for a write to the append-only file: it has a second name by what goes on beside it.
     /// Source: redis 7.0 `aof.c:flushAppendOnlyFile`.
     pub fn timed_file_write<T>(&self, work: impl FnOnce() -> T) -> T {
         let beside = if self.aof.is_syncing() {

@@ -91,7 +91,7 @@ impl Node {
             self.log_expired(&removed);
             drop(held);
             if !removed.is_empty() {
-                self.end_waits_of_removed(&removed);
+                self.blocking.end_waits_of_removed(&removed);
                 self.storage.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
             }
         }
@@ -110,7 +110,7 @@ impl Node {
             let removed = [(db, entry)];
             self.log_expired(&removed);
             drop(held);
-            self.end_waits_of_removed(&removed);
+            self.blocking.end_waits_of_removed(&removed);
             self.storage.free(removed.map(|(_, entry)| entry).into(), Vec::new());
         }
     }
@@ -140,7 +140,7 @@ impl Node {
             // The removals go on the log before anybody else can touch the keys.
             self.log_expired(&removed);
             held.hand_on();
-            self.end_waits_of_removed(&removed);
+            self.blocking.end_waits_of_removed(&removed);
             self.storage.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
             more
         });

@@ -90,7 +90,7 @@ fn empty(node: &Node) {
         node.log_emptied();
     });
     node.storage.free(Vec::new(), tables);
-    node.end_all_waits();
+    node.blocking.end_all_waits();
     node.lead_in_cluster();
     node.base.forget_history();
 }

@@ -42,7 +42,7 @@ impl Watch {
         let steps = self.steps.load(Relaxed);
         let is_stuck = std::mem::replace(&mut self.seen, steps) == steps && steps % 2 == 1;
         let is_busy = is_stuck
-            || node.scripts().is_busy()
+            || node.scripts.is_busy()
             || shared.sleep_until_us.load(Relaxed) > node.base.host.mono_us();
         let (now, grace_ms) = (
             node.base.now().mono(),

@@ -141,7 +141,7 @@ impl Tools {
         let (answer, done) = channel();
         let reader_waits = node.storage.persistence.reader_waits();
         self.snapshot(Job::Wait(answer));
-        while !node.scripts().is_busy() {
+        while !node.scripts.is_busy() {
             match done.recv_timeout(Duration::from_millis(100)) {
                 Err(RecvTimeoutError::Timeout) => {}
                 saved => return saved.unwrap_or_else(|_| Err(NO_SNAPSHOTS.into())),
@@ -150,7 +150,7 @@ impl Tools {
                 return Err(SAVING.into());
             }
         }
-        Err(node.scripts().busy_error().text().into())
+        Err(node.scripts.busy_error().text().into())
     }
 
     /// For the end of the process: gives up all snapshots, so that no slow replica holds it up, and saves the data

@@ -161,7 +161,7 @@ pub fn validate(node: &Node, input: impl Read) -> Result<(), String> {
     }
     report.selected_db(node)?;
     reader.refuse_module_data(node.base.settings().config.drop_module_data)?;
-    node.scripts().validate_libraries(&report.functions).map_err(|why| {
+    node.scripts.validate_libraries(&report.functions).map_err(|why| {
         format!("Failed creating the functions library: {}", String::from_utf8_lossy(&why))
     })
 }
@@ -346,7 +346,7 @@ pub fn take_all_after(node: &Node, first: impl FnOnce()) -> Vec<DbStripe> {
     let mut keys = Keys::new(node.keyspace.hold(node.keyspace.all()), 0, options);
     first();
     let (_, tables) = keys.flush(None);
-    node.flush_functions();
+    node.scripts.flush_functions();
     node.data_set_emptied();
     tables
 }

@@ -69,7 +69,7 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
         is_immediate: how.now,
         wants_handover: config.shutdown_handover,
         timeout_ms: u64::from(config.shutdown_timeout) * 1000,
-        is_obstructed: tools.awaits_first_aof(how) || node.scripts().is_busy(),
+        is_obstructed: tools.awaits_first_aof(how) || node.scripts.is_busy(),
         save_secs: node.storage.persistence.last_bgsave_secs().filter(|_| saves),
     };
     let plan = ShutdownPlan::new(mono(), facts);
@@ -187,7 +187,7 @@ fn save_cluster_config(node: &Node) {
 
 fn report_replicas(tools: &Tools) {
     let node = &tools.shared().node;
-    let report = node.laggards(node.base.now().mono());
+    let report = node.ha.repl().master().laggards(node.base.now().mono());
     for line in &report.lines {
         crate::log::write(WARNING, line);
     }
@@ -295,7 +295,7 @@ fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> 
 fn save_flush(tools: &Tools, number: u64, limit: Duration) {
     let node = &tools.shared().node;
     let is_due = node.storage.persistence.has_unsaved_flush();
-    if !is_due || node.scripts().is_busy() || node.storage.persistence.is_loading() {
+    if !is_due || node.scripts.is_busy() || node.storage.persistence.is_loading() {
         return;
     }
     crate::log::write(

@@ -166,7 +166,7 @@ pub fn save_without_keys(node: &Node, tools: &Tools) {
         let options = EncodeOptions { version: VERSION_DEFAULT, compress: false };
         let mut stream = RdbStream::new(os::fs::File::create(&temp)?, options, config.rdbchecksum);
         write_aux(node, &mut stream, None, None)?;
-        node.function_sources().iter().try_for_each(|source| stream.function(source))?;
+        node.scripts.function_sources().iter().try_for_each(|source| stream.function(source))?;
         stream.finish()?.0.sync_all()?;
         let path = os::folder().join(config.dbfilename.as_path());
         let is_due = || state.has_unsaved_flush() && !is_replaced();
@@ -366,7 +366,7 @@ fn write_commands(
     let (mut mark, mut functions) = (None, Vec::new());
     begin_pass(node, None, encoder::COMMANDS, || {
         mark = at_cut().or_else(|| Some(node.log.mark_snapshot(false)));
-        functions = node.function_sources();
+        functions = node.scripts.function_sources();
     });
     let mut sink =
         CommandSink { output: io::BufWriter::new(file), db: None, crc: Crc64::new(), length: 0 };
@@ -506,7 +506,7 @@ fn write_rdb_from<W: Outlet>(
             false => (take_mark(), None),
         };
         if !filter.exclude_functions {
-            functions = node.function_sources();
+            functions = node.scripts.function_sources();
         }
     });
     let timed = node.keyspace.pass_has_timed_fields();

@@ -164,7 +164,7 @@ pub struct Stopped {
 impl Stopped {
     /// `None` unless the node is in sync mode or a master that has left it, and nothing can change its data any more.
     pub fn note(node: &Node) -> Option<Stopped> {
-        let is_still = !node.scripts().is_busy() && !node.storage.persistence.is_loading();
+        let is_still = !node.scripts.is_busy() && !node.storage.persistence.is_loading();
         let is_asked = node.ha.in_sync().is_on() || node.ha().has_left_sync();
         (is_asked && is_still).then(|| Stopped {
             dirty: node.base.dirty(),

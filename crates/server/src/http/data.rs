@@ -35,7 +35,7 @@ pub fn probe(node: &Node, probe: Probe) -> Result<(), String> {
 }
 
 pub fn metrics(node: &Node, user: &[u8], out: &mut Metrics) {
-    let is_busy = node.has_busy_script();
+    let is_busy = node.scripts.is_busy();
     let status = node.status(|section| !is_busy || WITHOUT_STRIPES.contains(&section));
     let (shard, cluster_info) = node.slots.cluster_summary().unzip();
     out.add_status(&status.sections, shard.as_deref());

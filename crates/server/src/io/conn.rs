@@ -70,7 +70,7 @@ pub struct Conn {
     served_at: u64,
     /// For [`super::gather::Gather::note_read`].
     pub last_read: u32,
-    /// For [`Node::arrive_at_gate`].
+    /// For [`Storage::arrive_at_gate`].
     pub visit: node::GateVisit,
 }
 

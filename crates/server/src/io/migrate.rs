@@ -210,7 +210,7 @@ impl Connection {
     fn open(shared: &Arc<Shared>, parcel: &Parcel) -> Result<Connection, Broken> {
         let client =
             connect(shared, &parcel.host, parcel.port, Duration::from_millis(parcel.timeout_ms))?;
-        shared.node.migrations().connection_opened();
+        shared.node.blocking.migrations.connection_opened();
         Ok(Connection { shared: Arc::clone(shared), client, db: None })
     }
 
@@ -263,6 +263,6 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.shared.node.migrations().connection_closed();
+        self.shared.node.blocking.migrations.connection_closed();
     }
 }

@@ -472,7 +472,7 @@ impl EventLoop {
         }
         // No wait times out during a busy script.
         if let Some(until) = self.worker.next_timeout()
-            && !self.shared.node.scripts().is_busy()
+            && !self.shared.node.scripts.is_busy()
         {
             ms = ms.min((until.0 - now.unix().0).max(0) as u64);
         }

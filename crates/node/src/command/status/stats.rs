@@ -66,7 +66,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     ]);
     // Snapshots need no fork; what follows belongs to things that this server does not have.
     out.zeroes(&["latest_fork_usec", "total_forks"]);
-    out.add("migrate_cached_sockets", node.migrations.connections.load(Relaxed));
+    out.add("migrate_cached_sockets", node.blocking.migrations.connections.load(Relaxed));
     out.add("slave_expires_tracked_keys", src.walk.own_times);
     out.integers(&node.memory.defrag.fields(src.now.mono_us));
     let tracking = node.messages.tracking.counts();

@@ -107,7 +107,7 @@ pub(crate) struct LastSums(Mutex<BTreeMap<usize, StripeSums>>);
 impl Node {
     /// The number of keys a moment ago. It waits for no stripe.
     pub fn recent_key_count(&self) -> u64 {
-        let stripes = lock(&self.key_counts.0);
+        let stripes = lock(&self.reports.key_counts.0);
         stripes.values().flat_map(|stripe| &stripe.dbs).map(|(_, db)| db.keys).sum()
     }
 
@@ -142,12 +142,12 @@ impl Node {
             }
             sums.dbs.push((number, figures));
         }
-        lock(&self.key_counts.0).insert(index, sums);
+        lock(&self.reports.key_counts.0).insert(index, sums);
     }
 
     /// Whether any key or field had a TTL when its stripe was last recorded.
     pub fn had_ttls(&self) -> bool {
-        let all = lock(&self.key_counts.0);
+        let all = lock(&self.reports.key_counts.0);
         all.values().flat_map(|sums| &sums.dbs).any(|(_, db)| db.volatile + db.timed_hashes > 0)
     }
 
@@ -181,7 +181,7 @@ impl KeyspaceWalk {
         }
         let dbs = vec![DbSums::default(); space.databases()];
         let mut walk = KeyspaceWalk { dbs, ..KeyspaceWalk::default() };
-        lock(&node.key_counts.0).values().for_each(|sums| walk.add(sums));
+        lock(&node.reports.key_counts.0).values().for_each(|sums| walk.add(sums));
         walk
     }
 

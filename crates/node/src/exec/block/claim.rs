@@ -7,21 +7,21 @@ const CLOSED: u8 = 2;
 
 /// At most one thread holds it, and none acquires it after [`Claim::close`].
 #[derive(Debug, Default)]
-pub(super) struct Claim(AtomicU8);
+pub(crate) struct Claim(AtomicU8);
 
 impl Claim {
     /// Tries to acquire it. A thread that answers keeps it for good.
-    pub(super) fn acquire(&self) -> bool {
+    pub(crate) fn acquire(&self) -> bool {
         self.0.fetch_or(TAKEN, AcqRel) == 0
     }
 
     /// Gives it back: the holder had nothing to answer with.
-    pub(super) fn release(&self) {
+    pub(crate) fn release(&self) {
         self.0.fetch_and(!TAKEN, AcqRel);
     }
 
     /// The client has disconnected.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.0.fetch_or(CLOSED, AcqRel);
     }
 }

@@ -6,7 +6,7 @@ use super::host::{ScriptHost, may_start};
 use super::share::Shared;
 use super::store::Fate;
 use super::{ABOUT, Running, Script};
-use crate::{After, Node, NodeCtx, Session, lock};
+use crate::{After, Node, NodeCtx, Scripts, Session, lock};
 use commands::{CommandError, CommandSpec};
 use resp::Args;
 use scripting::{Compiled, Engine, Failure, Flags, Kind};
@@ -106,7 +106,7 @@ pub(crate) fn mentions(node: &Node, command: &CommandSpec, args: &Args<'_>, word
     match command.name {
         "eval" | "eval_ro" => has(args.at(1)),
         "evalsha" | "evalsha_ro" => node.scripts.get(args.at(1)).is_some_and(|it| has(&it.body)),
-        "fcall" | "fcall_ro" => node.function_sources().iter().any(|source| has(source)),
+        "fcall" | "fcall_ro" => node.scripts.function_sources().iter().any(|source| has(source)),
         _ => false,
     }
 }
@@ -162,16 +162,6 @@ impl Evaluator {
         match self.compiled.get(&script.sha) {
             Some((_, compiled)) => Ok((&mut self.engine, compiled)),
             None => Err(NO_INTERPRETER),
-        }
-    }
-}
-
-impl Node {
-    /// Frees what the worker has compiled before a SCRIPT FLUSH. Call it from time to time.
-    pub fn forget_flushed_scripts(&self, worker: &mut crate::Worker) {
-        let epoch = self.scripts.epoch.load(Ordering::Acquire);
-        if worker.evaluator.take_if(|old| old.epoch != epoch).is_some() {
-            lock(&self.scripts.vm_eval).remove(&worker.index);
         }
     }
 }
@@ -392,6 +382,16 @@ fn run(
         Err(Failure { text, counted }) => {
             cx.worker.error_counted = counted;
             Err(CommandError::quoting(&[&escape(&text).unwrap_or(text)]))
+        }
+    }
+}
+
+impl Scripts {
+    /// Frees what the worker has compiled before a SCRIPT FLUSH. Call it from time to time.
+    pub fn forget_flushed_scripts(&self, worker: &mut crate::Worker) {
+        let epoch = self.epoch.load(Ordering::Acquire);
+        if worker.evaluator.take_if(|old| old.epoch != epoch).is_some() {
+            lock(&self.vm_eval).remove(&worker.index);
         }
     }
 }

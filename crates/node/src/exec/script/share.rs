@@ -269,7 +269,7 @@ impl ScriptHost<'_, '_> {
         if spec.flags.contains(Flags::WRITE) && !self.node.blocking.is_empty() {
             let names: SmallVec<[&[u8]; 4]> = list.iter().map(|&(at, _)| args.at(at)).collect();
             let db = self.session.db;
-            let wider = self.node.mask_with_waiters(self.keys, db..db + 1, &names);
+            let wider = self.node.blocking.mask_with_waiters(self.keys, db..db + 1, &names);
             if !held.covers(wider) {
                 return self.take_rest(false);
             }

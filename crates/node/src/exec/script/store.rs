@@ -2,10 +2,10 @@
 
 use super::cache::{Cache, Origin};
 use super::{ABOUT, BUSY_EVAL, BUSY_FUNCTION};
-use crate::lock;
+use crate::{CommandRef, lock};
 use commands::CommandError;
 use replay::ScriptChange;
-use resp::OwnedArgs;
+use resp::{Args, OwnedArgs};
 use scripting::{Engine, Flags, Function, Kind, Library, Random};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
@@ -331,6 +331,32 @@ impl Scripts {
             ));
         }
         Err(self.busy_error())
+    }
+
+    /// The sources of all libraries.
+    pub fn function_sources(&self) -> Vec<Vec<u8>> {
+        let functions = lock(&self.functions);
+        functions.libraries.values().map(|library| library.source.clone()).collect()
+    }
+
+    /// Removes all libraries.
+    pub fn flush_functions(&self) {
+        lock(&self.functions).flush();
+    }
+
+    /// A script whose first line does not say `no-writes` counts as a write.
+    /// Source: redis 7.0 `eval.c:evalGetCommandFlags`.
+    pub(crate) fn runs_writing_script(&self, command: CommandRef, args: &Args<'_>) -> bool {
+        let flags = match command.spec.name {
+            "eval" => scripting::header::script(args.at(1)).ok().map(|(flags, _)| flags),
+            "evalsha" => self.get(args.at(1)).map(|script| script.flags),
+            "fcall" => {
+                let functions = crate::lock(&self.functions);
+                functions.find(&String::from_utf8_lossy(args.at(1))).map(|function| function.flags)
+            }
+            _ => None,
+        };
+        flags.is_some_and(|flags| !flags.compat && !flags.no_writes)
     }
 }
 

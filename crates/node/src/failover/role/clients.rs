@@ -13,8 +13,12 @@ impl Node {
         for blocked in self.blocking.all() {
             let waits = !matches!(blocked.what, crate::exec::block::WaitFor::Shutdown);
             if waits && self.is_router(&blocked) {
-                self.end_wait_holding_all(keys, &blocked, EndWait::Redirect(NOT_MASTER.into()));
-            } else if waits && self.end_wait_holding_all(keys, &blocked, EndWait::Gone) {
+                self.blocking.end_wait_holding_all(
+                    keys,
+                    &blocked,
+                    EndWait::Redirect(NOT_MASTER.into()),
+                );
+            } else if waits && self.blocking.end_wait_holding_all(keys, &blocked, EndWait::Gone) {
                 stranded.push((blocked.worker, blocked.client));
             }
         }
@@ -32,7 +36,7 @@ impl Node {
             let redirect = self.redirect_waiting(&blocked);
             let stays = redirect.is_some();
             let how = redirect.map_or(EndWait::Role, EndWait::Redirect);
-            let ended = self.end_wait_holding_all(keys, &blocked, how);
+            let ended = self.blocking.end_wait_holding_all(keys, &blocked, how);
             if ended && !stays {
                 self.base.tell_worker(
                     blocked.worker,
@@ -43,7 +47,7 @@ impl Node {
     }
 
     /// Takes a machine's judgement of whether it is isolated. A replica then misses deletions and revoked logins, so it closes its
-    /// clients' connections, and they look for another node. [`Node::has_shard_settings`] keeps new clients out.
+    /// clients' connections, and they look for another node. [`Access::has_shard_settings`] keeps new clients out.
     pub fn set_cut_off(&self, is_isolated: bool) {
         if !self.ha.role().set_cut_off(is_isolated) {
             return;

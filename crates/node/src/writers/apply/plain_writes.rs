@@ -79,7 +79,7 @@ impl StreamApplier {
         Ahead { batch, prepared, places }: &mut Ahead,
     ) -> bool {
         let stream = &self.buffer[self.start..self.buffer.len().min(self.start + BYTES_MAX)];
-        let (mut start, mut last) = (0, node.last_command(&self.session));
+        let (mut start, mut last) = (0, self.session.last_command());
         batch.clear();
         prepared.clear();
         places.clear();

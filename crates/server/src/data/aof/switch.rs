@@ -164,7 +164,7 @@ impl Tools {
         let _ = is_done.recv_timeout(STALL);
         while self.aof.is_lost(node)
             && node.storage.aof.expects_base()
-            && !node.scripts().is_busy()
+            && !node.scripts.is_busy()
             && is_wanted()
         {
             os::thread::sleep(std::time::Duration::from_millis(10));
@@ -201,7 +201,7 @@ impl Tools {
         // end the process in order.
         node.storage.aof.state() == AofState::WaitRewrite
             && !how.force
-            && !node.scripts().is_busy()
+            && !node.scripts.is_busy()
             && !is_implied(node)
     }
 

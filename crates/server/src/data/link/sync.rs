@@ -341,7 +341,7 @@ impl LinkDriver {
         let old = held.put_tables(tables);
         node.data_set_emptied();
         drop(held);
-        node.end_all_waits();
+        node.blocking.end_all_waits();
         node.storage.free(Vec::new(), old);
         say("Discarding old DB in background");
         Ok(())
@@ -501,7 +501,7 @@ fn replace_data(
     let lazily =
         node.base.settings().config.replica_lazy_flush && node.memory.has_memory_for_second_copy();
     let old = load::take_all(node);
-    node.end_all_waits();
+    node.blocking.end_all_waits();
     match lazily {
         true => node.storage.free(Vec::new(), old),
         // First, so that old and new data are never in memory together. Clients are answered meanwhile.

@@ -32,7 +32,7 @@ pub enum Validation {
 /// False if a failed load would lose nothing.
 pub fn may_have_data(node: &Node) -> bool {
     // Counting the keys would wait for a busy script.
-    node.scripts().is_busy() || node.scripts().has_functions() || node.keyspace.key_count() > 0
+    node.scripts.is_busy() || node.scripts.has_functions() || node.keyspace.key_count() > 0
 }
 
 /// Why the data must be set aside before the full sync that has begun replaces it. `same_history`: the master has this node's

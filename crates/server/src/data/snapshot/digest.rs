@@ -70,7 +70,7 @@ impl Digests {
         let (mut sink, mut is_at_marker) = (Summing(Checksum::default(), io::sink()), false);
         let mut functions = Vec::new();
         begin_pass(node, None, checksum::ENCODER, || {
-            functions = node.function_sources();
+            functions = node.scripts.function_sources();
             is_at_marker = match &stream {
                 Some((waits, _)) => waits.load(SeqCst),
                 None => node.log_digest_marker(round),

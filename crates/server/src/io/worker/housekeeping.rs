@@ -113,7 +113,7 @@ impl EventLoop {
                 close.push(at);
             }
             if conn.is_wait_abandoned(&self.shared.node, now.mono()) {
-                self.shared.node.recall_wait(&conn.session);
+                self.shared.node.blocking.recall_wait(&conn.session);
             }
             resume |= conn.session.is_held();
         }
@@ -126,7 +126,7 @@ impl EventLoop {
         self.shared.node.routed.replay.tend(&*self.shared.node, now.mono());
         self.shared.node.tend_routers(now.mono());
         self.node().resume_migrations(&mut self.worker);
-        self.shared.node.forget_flushed_scripts(&mut self.worker);
+        self.shared.node.scripts.forget_flushed_scripts(&mut self.worker);
         self.parking.forget_flushed_scripts(&self.shared.node);
         if resume {
             self.resume();

@@ -70,7 +70,9 @@ impl Parking {
     }
 
     pub(super) fn forget_flushed_scripts(&mut self, node: &Node) {
-        self.runners.iter_mut().for_each(|runner| node.forget_flushed_scripts(&mut runner.worker));
+        self.runners
+            .iter_mut()
+            .for_each(|runner| node.scripts.forget_flushed_scripts(&mut runner.worker));
     }
 }
 
@@ -89,7 +91,7 @@ impl EventLoop {
         for at in std::mem::take(&mut self.parking.for_lock) {
             let Some(ParkReason::Lock(obstacle)) = reason(self.conns.get(at)) else { continue };
             let node = &self.shared.node;
-            if node.keyspace.is_taken(obstacle) && !node.scripts().is_busy() {
+            if node.keyspace.is_taken(obstacle) && !node.scripts.is_busy() {
                 self.parking.for_lock.push_back(at);
             } else {
                 self.unpark(at);
@@ -100,7 +102,7 @@ impl EventLoop {
                 self.unpark(at);
             }
         }
-        if self.parking.jobs >= JOBS_MAX && self.shared.node.scripts().is_busy() {
+        if self.parking.jobs >= JOBS_MAX && self.shared.node.scripts.is_busy() {
             // They get BUSY now, rather than a runner after the scripts end.
             for at in std::mem::take(&mut self.parking.for_runner) {
                 if reason(self.conns.get(at)) == Some(ParkReason::Runner) {

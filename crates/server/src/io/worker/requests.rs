@@ -54,7 +54,7 @@ impl Ahead {
         let limits = Limits { bulk_max: worker.settings.config.proto_max_bulk_len, authenticated };
         // A script goes to a runner, which cuts it and the requests behind it again.
         let expects_script = worker.mode == Mode::EventLoop
-            && node.last_command(session).is_some_and(|command| command.runs_script());
+            && session.last_command().is_some_and(|command| command.runs_script());
         let most = if authenticated && !expects_script { AHEAD } else { 1 };
         decoder.decode_ahead(bytes, &limits, most, &mut self.batch)?;
         node.prepare_batch(session, &self.batch, bytes, &mut self.prepared);
@@ -264,7 +264,7 @@ impl EventLoop {
         // Unlike a socket, a channel tells whether its peer still reads.
         let is_read = conn.stream.channel().is_some_and(|channel| !channel.is_closed());
         if conn.session.blocked_on().map_or(conn.output.has_gated_replies(), is_brief)
-            || (is_read && self.shared.node.recall_wait(&conn.session))
+            || (is_read && self.shared.node.blocking.recall_wait(&conn.session))
         {
             (conn.more_to_read, conn.was_ended) = (true, true);
         } else if is_read && !conn.is_stopped() && conn.feed.is_none() && conn.pending_output() > 0
