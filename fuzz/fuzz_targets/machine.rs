@@ -3,5 +3,5 @@
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = server::io::sealed::is_intact(bytes);
-    service::fuzz::run(bytes);
+    machine::fuzz::run(bytes);
 });

@@ -83,7 +83,7 @@ fn names_machines(text: &[u8]) -> bool {
 
 fn check_machine(name: &str, args: Vec<OsString>) -> ExitCode {
     structures::hash::set_seed(server::data::random_seed());
-    let mut options = match crate::machine::options(args) {
+    let mut options = match crate::machine_command::options(args) {
         Ok(options) => options,
         Err(why) => {
             println!("{why}");

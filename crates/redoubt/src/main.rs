@@ -11,7 +11,7 @@ mod check_config;
 mod completions;
 mod container;
 mod group;
-mod machine;
+mod machine_command;
 mod man;
 mod program;
 mod secrets;

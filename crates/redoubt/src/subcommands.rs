@@ -1,6 +1,6 @@
 //! The table of subcommands, from which dispatch, `--help`, the shell completions and the manual pages follow.
 
-use crate::{check, check_config, completions, container, group, machine, man, program};
+use crate::{check, check_config, completions, container, group, machine_command, man, program};
 use clap::CommandFactory;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -31,8 +31,12 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
     (
         "A group of machines",
         &[
-            own("node", "run one machine of a group that keeps itself available", machine::main)
-                .usage(|| service::options::USAGE.into()),
+            own(
+                "node",
+                "run one machine of a group that keeps itself available",
+                machine_command::main,
+            )
+            .usage(|| machine::options::USAGE.into()),
             own("group", "show and steer such a group", group::main).defined(group::Cli::command),
         ],
     ),
@@ -70,7 +74,7 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
             own(
                 "backup",
                 "back up continuously, and restore any moment",
-                crate::machine::backup_main,
+                crate::machine_command::backup_main,
             )
             .defined(backup::command),
             own("check-config", "report every error in a configuration", check_config::main),

@@ -6,7 +6,7 @@ use crate::chaos::pick;
 use crate::{HostId, NODE_PORT, SENTINEL_PORT, World};
 use group::verdict::{Severity, State, Status};
 use group::wire::{Code, Machine, show_id};
-use service::Service;
+use machine::Service;
 use stdx::Prng;
 
 const DATA_PORT: u16 = 6380;

@@ -2,7 +2,7 @@
 
 use crate::{HostId, SENTINEL_PORT, World};
 use group::ops::Plan;
-use service::operator::{Access, Operator, Terminal};
+use machine::operator::{Access, Operator, Terminal};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;

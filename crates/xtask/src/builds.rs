@@ -11,7 +11,7 @@ use anyhow::Result;
 use crate::{paths, run};
 
 /// The packages that the README's commands leave out. Their tests compute for minutes without optimisation, or they measure.
-const OPTIMISED_ONLY: [&str; 3] = ["drivers", "membership", "sim"];
+const OPTIMISED_ONLY: [&str; 3] = ["membership", "sim", "workloads"];
 
 /// A profile of `Cargo.toml`. Both have debug assertions.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,8 +63,8 @@ impl Build {
 }
 
 /// The program with the benchmarks, the differential test and the storm. It tests the same binary as this one.
-pub fn drivers() -> Result<impl Fn() -> Command> {
-    let program = Build::Checked.program("drivers")?;
+pub fn workloads() -> Result<impl Fn() -> Command> {
+    let program = Build::Checked.program("workloads")?;
     Ok(move || {
         let mut command = Command::new(&program);
         command.envs(paths::given_binary().map(|binary| ("REDOUBT_BIN", binary)));

@@ -163,7 +163,7 @@ pub fn test(options: &Options) -> Result<ExitCode> {
                 steps.prepare("build of the simulator", || Build::Checked.program("sim"));
             }
             if any(&[Diff, Storm]) {
-                steps.prepare("build of the drivers", || Build::Checked.program("drivers"));
+                steps.prepare("build of the workloads", || Build::Checked.program("workloads"));
             }
             if any(&[Upgrade]) {
                 steps.prepare("build of the last release", release::binary);

@@ -1,6 +1,6 @@
 //! `cargo xtask`: the project's own checks, tests and measurements, so that CI runs nothing that a person cannot run.
 //!
-//! This tool drives other programs; it knows nothing of the server's insides. The commands that put load on servers are in `drivers`.
+//! This tool drives other programs; it knows nothing of the server's insides. The commands that put load on servers are in `workloads`.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)] // Processes, sockets, files and clocks are its business.
 
 mod arm;
@@ -83,9 +83,9 @@ struct HandedOn {
 }
 
 impl HandedOn {
-    /// Becomes `drivers`.
+    /// Becomes `workloads`.
     fn drive(&self, task: &str) -> anyhow::Result<()> {
-        Err(builds::drivers()?().arg(task).args(&self.words).exec().into())
+        Err(builds::workloads()?().arg(task).args(&self.words).exec().into())
     }
 }
 

@@ -150,9 +150,11 @@ impl Part {
             Sim => simulate(tier),
             E2e => e2e::run_tier(tier),
             Diff => compare(tier),
-            Storm => {
-                count([run::must(builds::drivers()?().args(["storm", "--seed=1", "--seconds=0"]))])
-            }
+            Storm => count([run::must(builds::workloads()?().args([
+                "storm",
+                "--seed=1",
+                "--seconds=0",
+            ]))]),
             Upgrade => match release::binary()? {
                 Some(released) => e2e::run_upgrades(released),
                 None => skip(&format!(
@@ -276,10 +278,10 @@ fn compare(tier: Tier) -> Result<(Counts, bool)> {
         runs.extend(newer_servers.iter().map(|&(server, only)| (beside(server, ""), only)));
         runs.extend(ADDITION_YARDSTICKS.map(|server| (beside(server, "--additions"), None)));
     }
-    let drivers = builds::drivers()?;
+    let workloads = builds::workloads()?;
     count(runs.iter().map(|(words, only)| {
         let only = only.map(|only| format!("--only={only}"));
-        run::must(drivers().arg("diff").args(words.split_whitespace()).args(only))
+        run::must(workloads().arg("diff").args(words.split_whitespace()).args(only))
     }))
 }
 

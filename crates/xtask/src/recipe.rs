@@ -113,7 +113,7 @@ fn train(instrumented: &Path, home: &Path, profdata: &Path) -> Result<PathBuf> {
         std::fs::remove_dir_all(&raw)?;
     }
     run::must(
-        builds::drivers()?()
+        builds::workloads()?()
             .arg("train")
             .env("REDOUBT_BIN", instrumented)
             .env("LLVM_PROFILE_FILE", raw.join("%m.profraw"))

@@ -67,7 +67,7 @@ fn loopback(port: u16) -> SocketAddr {
 fn of_container() -> Result<Target, String> {
     let words = container_command().ok_or("no process of `redoubt container` was found")?;
     if let Plan::Own { name: "node", args } = plan(&words, false) {
-        let options = crate::machine::options(super::os_strings(args))?;
+        let options = crate::machine_command::options(super::os_strings(args))?;
         let addr = options.local(options.port).literal().ok_or("it has no address")?;
         return Ok(Target {
             addr,

@@ -2,8 +2,8 @@
 
 use super::{Target, secret, variable};
 use group::wire::{Machine, PORT_FIELD};
-use service::operator::Access;
-use service::options::parse_peer;
+use machine::operator::Access;
+use machine::options::parse_peer;
 use std::path::PathBuf;
 use std::time::Duration;
 use topology::args::TlsArgs;
@@ -15,11 +15,11 @@ pub fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
     let default_dir = || variable("REDOUBT_DIR").map_or(PathBuf::from("."), PathBuf::from);
     let saved = match &target.dir {
         Some(dir) => Some(
-            service::file::read(dir)?
+            machine::file::read(dir)?
                 .ok_or(format!("{} is not the directory of a machine.", dir.display()))?,
         ),
         None if target.host.is_empty() && target.pass.is_none() => {
-            service::file::read(&default_dir()).ok().flatten()
+            machine::file::read(&default_dir()).ok().flatten()
         }
         None => None,
     };
@@ -46,7 +46,7 @@ pub fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
         // A machine has its login once it has a group. The others know it too, in case this one is down.
         if let Some(roster) = &saved.roster {
             seeds.extend(roster.active().filter(|it| it.id != saved.id).map(Machine::address));
-            login = Some(service::file::login(&saved));
+            login = Some(machine::file::login(&saved));
             dir = Some(target.dir.clone().unwrap_or_else(default_dir));
         }
         tls_args = saved.local.tls_args;

@@ -2,7 +2,7 @@
 
 use group::ops::{Plan, Remaining, show_bytes};
 use indicatif::{ProgressBar, ProgressStyle};
-use service::operator::Terminal;
+use machine::operator::Terminal;
 use std::io::{IsTerminal, stdin};
 
 pub struct Stdio {

@@ -11,8 +11,8 @@ use crate::history::{Data, Outcome};
 use crate::{Program, World};
 use backup::audit::{self, Gap, Index};
 use group::wire::Code;
+use machine::Service;
 use os::time::{SystemTime, UNIX_EPOCH};
-use service::Service;
 use std::collections::BTreeSet;
 
 /// Unix milliseconds at the start of a simulation.

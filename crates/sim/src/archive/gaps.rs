@@ -6,7 +6,7 @@ use crate::world::Line;
 use crate::{HostId, Program, World};
 use backup::audit::{Gap, Index};
 use group::wire::ShardId;
-use service::Service;
+use machine::Service;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 

@@ -10,9 +10,9 @@ pub use store::Fault;
 use crate::chaos::pick;
 use crate::{HostId, Program, World};
 use backup::{FollowOptions, Follower, Servers, Store};
+use machine::Service;
 use os::mpsc::{RecvTimeoutError, channel};
 use os::time::Duration;
-use service::Service;
 use std::sync::Arc;
 use store::Bucket;
 

@@ -2,7 +2,7 @@
 
 use crate::{Program, World};
 use backup::audit::Index;
-use service::Service;
+use machine::Service;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// For each chain that the archive has had, its replication IDs and its highest offset.

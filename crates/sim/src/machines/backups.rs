@@ -78,7 +78,7 @@ impl Scene {
 mod tests {
     use super::*;
     use crate::archive::Fault::Down;
-    use service::Service;
+    use machine::Service;
 
     /// Runs `strain` on a group whose archive is up to date, and returns the number of gaps.
     fn gaps_after(seed: u64, strain: impl FnOnce(&mut Scene) -> Result<(), String>) -> u64 {

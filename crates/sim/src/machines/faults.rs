@@ -244,7 +244,7 @@ impl Scene {
         self.crash(host);
         self.world.restore(host, self.world.backup(original));
         self.world.start(host);
-        self.world.allow_exit(host, service::EXIT_BAD_INPUT.into());
+        self.world.allow_exit(host, machine::EXIT_BAD_INPUT.into());
         self.wait_for_exit(&[host])?;
         self.world.wipe(host);
         self.configure(host);
@@ -267,7 +267,7 @@ impl Scene {
         self.start_all();
         self.wait_until_whole()?;
         let name = self.name_of(old)?;
-        self.world.allow_exit(old, service::EXIT_BAD_INPUT.into());
+        self.world.allow_exit(old, machine::EXIT_BAD_INPUT.into());
         self.remove(old, &name)?;
         self.wait_for_exit(&[old])?;
         self.wait_until_whole()
@@ -322,7 +322,7 @@ impl Scene {
     pub(super) fn change_password(&mut self, host: HostId) -> Result<(), String> {
         let new = format!("{}x", self.password);
         let (old, hash) =
-            (std::mem::replace(&mut self.password, new.clone()), service::hash(new.as_bytes()));
+            (std::mem::replace(&mut self.password, new.clone()), machine::hash(new.as_bytes()));
         let running = self.command(|it| it.change_password("default", 0, || Ok(new)));
         let has_it = |world: &World| {
             card(world, host).is_some_and(|card| {

@@ -18,8 +18,8 @@ use crate::operator::{self, Running};
 use crate::{Hardware, HostId, Program, World};
 use clients::{APP, Changes};
 use group::wire::{Card, Id, Roster, Saved};
-use service::Service;
-use service::operator::Operator;
+use machine::Service;
+use machine::operator::Operator;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -36,11 +36,11 @@ const RECOVERY_MS: u64 = 40_000;
 /// The simulator's counterpart of the binary's `redoubt node`.
 pub(crate) fn serve(arguments: &str, follower: Option<crate::archive::Setup>) -> ! {
     let args: Vec<String> = arguments.split_whitespace().map(String::from).collect();
-    let options = service::Options::parse(&args, &[], &|_| Err("no file".into()));
+    let options = machine::Options::parse(&args, &[], &|_| Err("no file".into()));
     let options = options.unwrap_or_else(|why| panic!("invalid arguments: {why}"));
     let mut stop_follower = None;
     let code = runtime::process::run(|| {
-        service::start(options).inspect(|service| {
+        machine::start(options).inspect(|service| {
             os::process::retain(service.role().clone());
             stop_follower = follower.map(|it| it.follow(service.role().clone()));
         })
@@ -57,7 +57,7 @@ fn card(world: &World, host: HostId) -> Option<Arc<Card>> {
 /// The roster on a host's disk.
 fn stored_roster(world: &World, host: HostId) -> Option<Roster> {
     let disk = world.sim.disk(host);
-    Saved::parse(disk.read_file(format!("{DIR}/{}", service::file::NAME)).ok()?).ok()?.roster
+    Saved::parse(disk.read_file(format!("{DIR}/{}", machine::file::NAME)).ok()?).ok()?.roster
 }
 
 /// A world with machines, and what its checks remember.

@@ -7,8 +7,8 @@ use super::{CLIENT_PORT, RECOVERY_MS, Scene};
 use crate::chaos::pick;
 use crate::{HostId, World};
 use group::verdict::State;
+use machine::Service;
 use resp::Value;
-use service::Service;
 
 /// How long the verdict may take to notice a flaw. A hung disk takes longest.
 const NOTICE_MS: u64 = 7500;

@@ -162,7 +162,7 @@ impl Scene {
         let mut running = self.ask_for(after)?;
         // A migration of so few keys is over before a card shows it.
         let is_moving = |world: &World, host: HostId| {
-            let node = world.sim.inspect(host, service::Service::node).flatten();
+            let node = world.sim.inspect(host, machine::Service::node).flatten();
             node.is_some_and(|node| node.slots.moves.list(None).iter().any(|it| it.ended.is_none()))
         };
         let hosts = self.all();
@@ -214,7 +214,7 @@ impl Scene {
             }
             Retire => {
                 self.provide([zone], self.shards + 1)?;
-                self.world.allow_exit(host, service::EXIT_BAD_INPUT.into());
+                self.world.allow_exit(host, machine::EXIT_BAD_INPUT.into());
                 self.command(move |it| it.remove(&name).and_then(|_| it.remove(&name)))
                     .finish(&mut self.world)?;
                 self.hosts.retain(|it| it.0 != host);

@@ -19,8 +19,8 @@ use group::planner;
 use group::verdict;
 use group::view::{Layout, View, balance, zone_count};
 use group::wire::{COPIES, Card, ShardId};
-use service::Service;
-use service::operator::Operator;
+use machine::Service;
+use machine::operator::Operator;
 use std::sync::Arc;
 use stdx::Prng;
 

@@ -3,7 +3,7 @@
 use super::table::{Becomes, all_variables};
 use super::values::{redis_name, warning_about};
 use super::{is_known, is_service_link};
-use service::options::{is_option, nearest_option, option_of_variable};
+use machine::options::{is_option, nearest_option, option_of_variable};
 
 /// Prefixes of the variables that this process or a tool beside it reads elsewhere.
 const READ_ELSEWHERE: [&str; 6] = [

@@ -2,9 +2,9 @@
 //! its layout. The client ports open only afterwards. A restore adds only missing keys, so it can be repeated.
 
 use group::wire::login_name;
+use machine::origin::Source;
+use machine::{Options, Service};
 use runtime::{Handle, log};
-use service::origin::Source;
-use service::{Options, Service};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -45,8 +45,8 @@ fn run(options: &Options, path: &Path, service: &Service) {
 
 /// It is a process of its own, so that its memory does not count toward `maxmemory`.
 fn restore(options: &Options, path: &Path) -> Result<(), String> {
-    let saved = service::file::read(&options.dir())?.ok_or("the machine's file is missing")?;
-    let path = service::source_file(path, options).map_err(|it| it.to_string())?;
+    let saved = machine::file::read(&options.dir())?.ok_or("the machine's file is missing")?;
+    let path = machine::source_file(path, options).map_err(|it| it.to_string())?;
     let (program, target) = (cli::up::own_program(), options.local(options.data_port));
     let mut command = Command::new(&program);
     command.args([cli::up::CHILD_SUBCOMMAND, &std::process::id().to_string()]).arg(&program);

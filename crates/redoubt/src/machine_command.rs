@@ -1,12 +1,12 @@
-//! `redoubt node`: the process around the crate `service`, and its backup.
+//! `redoubt node`: the process around the crate `machine`, and its backup.
 
 mod fill;
 
 use crate::container::{env, privileges};
 use group::wire::Saved;
+use machine::{EXIT_BAD_INPUT, Options, Service};
 use runtime::{Handle, log};
 use rustix::{fs::Mode, process::umask};
-use service::{EXIT_BAD_INPUT, Options, Service};
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::ffi::OsStringExt;
@@ -44,7 +44,7 @@ pub fn options(args: Vec<OsString>) -> Result<Options, String> {
     }
     let warnings = env::machine::warnings(&variables);
     let mut options = Options::parse(&args, &variables, &read)
-        .map_err(|why| service::options::refusal(&[why], &warnings))?;
+        .map_err(|why| machine::options::refusal(&[why], &warnings))?;
     options.warnings.extend(warnings);
     if options.backup_to.is_some() {
         backup::check_follow(&options.backup_args)
@@ -96,7 +96,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let ((stop, stopped), mut backup) = (channel::<()>(), None);
     let mut started = None;
     let result = runtime::process::run(|| {
-        let service = service::start(options.clone())?;
+        let service = machine::start(options.clone())?;
         service.instance().within(|| options.warnings.iter().for_each(|line| log::warning(line)));
         fill::spawn(&options, &service)?;
         if options.backup_to.is_some() {
@@ -125,18 +125,18 @@ pub fn backup_main(args: Vec<OsString>) -> ExitCode {
         log::raw as fn(&[u8])
     };
     let login = |dir: &std::path::Path| {
-        let saved = Saved::parse(&std::fs::read(dir.join(service::file::NAME)).ok()?).ok()?;
+        let saved = Saved::parse(&std::fs::read(dir.join(machine::file::NAME)).ok()?).ok()?;
         static HAIRPIN: std::sync::Once = std::sync::Once::new();
         if let Some(me) = saved.roster.as_ref()?.machines.get(&saved.id) {
             HAIRPIN.call_once(|| {
-                _ = service::hairpin::watch(&me.host, [me.port, me.data_port], &saved.local)
+                _ = machine::hairpin::watch(&me.host, [me.port, me.data_port], &saved.local)
             });
         }
         // The servers of a group that is moving in know only the login with which the follower was started.
-        (!saved.roster.as_ref()?.has_guests).then(|| service::file::login(&saved))
+        (!saved.roster.as_ref()?.has_guests).then(|| machine::file::login(&saved))
     };
     backup::main(args, open_log, login, |link, admin, hashes| {
-        service::settings_to_copy(link, admin, hashes)
+        machine::settings_to_copy(link, admin, hashes)
             .map(|it| (it.users, it.directives, it.warnings))
     })
 }
