@@ -39,5 +39,9 @@ fuzz_target!(|data: &[u8]| {
             passed.extend_from_slice(rest);
         }
     }
-    assert_eq!(passed, bytes.strip_prefix(&logins.greeting()[..]).unwrap_or_default());
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+    let challenges: usize = lines.take_while(|it| it.starts_with(b"PROVE ")).map(<[u8]>::len).sum();
+    let messages = bytes[challenges..].strip_prefix(&logins.greeting()[..]).unwrap_or_default();
+    // A challenge is refused if more bytes come with it.
+    assert!(passed == messages || (challenges > 0 && passed.is_empty()));
 });
