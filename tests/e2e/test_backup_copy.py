@@ -166,6 +166,46 @@ def test_a_copy_without_a_record_undoes_no_logout(world, options):
     assert sorted(target.cmd("KEYS", "*")) == ["session:1", "session:2", "session:3", "session:late"]
 
 
+@pytest.mark.parametrize("first", [[("--db", 0), ("--db", 1)], [("--match", "session:*"), ("--match", "rq:*")]])
+def test_the_record_of_other_keys_and_many_new_ones_hide_no_earlier_copy(world, first):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    source.cmd("RPUSH", "rq:queue:default", "job")
+    db = int(first[0][0] == "--db")
+    for at in range(10):
+        source.client(db=db).set(f"session:{at}", at, ex=1000)
+    for selection in first:
+        copy(source, target, *selection)
+    target.client(db=db).delete(*(f"session:{at}" for at in range(9)))
+    assert "as after an earlier copy" in copy(source, target, "--merge", status=1)
+    assert target.client(db=db).keys("session:*") == ["session:9"]
+
+
+@pytest.mark.parametrize("rules", ["", "-mget"])
+def test_many_small_keys_of_several_types_are_copied(world, rules):
+    source, target = world.server("redis", f"{HOSTED} {rules}"), world.server(PRODUCT)
+    pipeline = source.client().pipeline(transaction=False)
+    for at in range(2000):
+        pipeline.set(f"number:{at}", at, ex=1000).set(f"text:{at}", "\0" * (at % 200)).hset(f"hash:{at}", "f", at)
+    pipeline.execute()
+    copy(source, target)
+    assert ("cmdstat_mget" in source.info("commandstats")) and target.cmd("DBSIZE") == 6000
+    assert target.cmd("DEBUG", "DIGEST") == source.cmd("DEBUG", "DIGEST")
+    changed = copy(source, target, "--replace", status=1, meanwhile=lambda: source.cmd("INCR", "number:7"))
+    assert '"number:7" has changed' in changed
+
+
+def test_a_repeated_copy_of_settings_revives_no_revoked_login(world):
+    users = "user app on >one ~* +@all", "user other on >two ~* +@read"
+    source, target = world.server("redis", f"{HOSTED} +acl|list +config|get", *users), world.server(PRODUCT)
+    copy(source, target, "--with-settings")
+    target.cmd("ACL", "SETUSER", "app", "resetpass", ">new")
+    assert "keeps its users" in copy(source, target, "--with-settings")
+    assert target.raw().command("AUTH", "app", "new") == b"OK"
+    target.cmd("ACL", "DELUSER", "other")
+    assert "deleted these since: other." in copy(source, target, "--with-settings", status=1)
+    assert "other" not in target.cmd("ACL", "USERS")
+
+
 def test_a_failed_copy_without_jobs_goes_on_and_undoes_no_logout(world):
     source, target = world.server("redis", HOSTED), world.server(PRODUCT)
     source.cmd("MSET", "session:0", 0, "session:1", 1, "session:2", 2)

@@ -266,6 +266,20 @@ def test_a_merge_from_the_groups_own_past_returns_jobs_but_no_removed_members(wo
     assert data(source) == {"admins": {b"ann"}, "jobs": [b"a", b"b"]}
 
 
+def test_undoing_a_flushdb_brings_the_record_back_and_leaves_other_databases_alone(world):
+    source, server = world.server("redis", HOSTED), world.server(PRODUCT)
+    archive = Archive(world)
+    archive.follow(server)
+    run(source, "RPUSH jobs done waiting")
+    copy(source, server, "--merge")
+    run(server, "LPOP jobs", "SELECT 1", "SET session 1", "SELECT 0", "FLUSHDB", "SELECT 1", "DEL session")
+    archive.wait_current()
+    assert "Select:  database 0" in archive.restore(server, "--before-flush")
+    copy(source, server, "--merge")
+    assert data(server).keys() == {"jobs"} and server.cmd("LRANGE", "jobs", 0, -1) == ["waiting"]
+    assert server.client(db=1).dbsize() == 0
+
+
 def test_a_lagging_archive_needs_a_time(world):
     source, archive = world.server(PRODUCT), Archive(world)
     source.cmd("SET", "early", 1)

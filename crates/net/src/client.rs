@@ -73,11 +73,13 @@ impl Client {
 
     /// The next reply or push, which must arrive whole within the timeout. After a timeout the call may be repeated.
     pub fn receive(&mut self) -> io::Result<Value> {
-        let began = Instant::now();
+        // Most replies of a pipeline are here already, and need no look at the clock.
+        let mut began = None;
         loop {
             if let Some(value) = self.parse()? {
                 return Ok(value);
             }
+            let began = began.get_or_insert_with(Instant::now);
             self.fill(self.stream.timeout.saturating_sub(began.elapsed()))?;
         }
     }

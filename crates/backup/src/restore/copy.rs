@@ -36,8 +36,13 @@ impl Copy {
         let clock = persist(&mut self.target, "target", Clock::of)?;
         let mut live = Live::open(self.source, clock, self.skips_unsupported)?;
         if let Some(read) = self.read_settings {
-            let settings = users::of_server(&mut live.servers, &mut self.target, read);
-            live.settings = Some(settings.context("nothing was written")?);
+            let settings = users::of_server(
+                &mut live.servers,
+                &mut self.target,
+                read,
+                self.mode == Mode::Replace,
+            );
+            live.settings = settings.context("nothing was written")?;
         }
         let restore = Restore {
             source: Source::Server(Box::new(live)),

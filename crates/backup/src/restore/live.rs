@@ -145,6 +145,7 @@ impl Live {
             origin: origin(format_args!("copy")),
             is_live: true,
             is_own_past: false,
+            undoes_last_flush: false,
         })
     }
 
@@ -203,7 +204,9 @@ impl Live {
 
 /// Spares the second walk from decoding a long payload that is the same again.
 fn fingerprint(db: usize, key: &[u8], dumped: &Dumped<'_>) -> Option<u64> {
-    let payload = dumped.payload.filter(|it| it.len() > 128 || it.first() != Some(&0))?;
+    let payload = dumped
+        .payload
+        .filter(|it| it.len() > 128 || !(dumped.is_string || it.first() == Some(&0)))?;
     Some(xxh3_64_with_seed(payload, super::digest::key_id(db, key)))
 }
 

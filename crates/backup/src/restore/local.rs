@@ -103,6 +103,7 @@ impl Files {
             origin,
             is_live: false,
             is_own_past: false,
+            undoes_last_flush: false,
             shards,
             holders,
             flushed_db: flush.and_then(|it| it.db),

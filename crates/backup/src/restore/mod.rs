@@ -25,6 +25,7 @@ mod staged;
 pub(crate) mod state;
 mod summary;
 mod target;
+mod traces;
 mod users;
 mod walk;
 mod write;
@@ -124,6 +125,13 @@ impl Restore {
             Source::Server(live) => live.rebuild(&self.filter, build),
         };
         let rebuilt = rebuilt.context("nothing was written")?;
+        // The other databases have lost nothing, so they lack only what the application has deleted.
+        let is_undo = rebuilt.undoes_last_flush && self.mode != Mode::Replace && db.is_none();
+        if let Some(flushed) = rebuilt.flushed_db.filter(|_| is_undo).map(|db| db as usize) {
+            say!("Select:  database {flushed}, which was flushed; --db names another");
+            self.filter.db = Some((flushed, flushed));
+        }
+        let db = self.filter.db;
         let state = State::new(rebuilt, self.filter.clone(), naming);
         if state.items().next().is_none() && self.is_copy() {
             say!("Warning: the source has no keys in the selection.");

@@ -19,6 +19,7 @@ use super::record::{Lifetime, Name, Notes, Record, Recorder};
 use super::room::{Load, Room, check_room, check_values};
 use super::state::{Item, State, is_alive};
 use super::target::Target;
+use super::traces::Traces;
 use super::{Mode, walk};
 
 /// So many keys are examined or written between two waits for all replies.
@@ -145,13 +146,13 @@ impl<'a> Plan<'a> {
     ) -> Result<Plan<'a>> {
         let mut plan = Plan::of_target(pipeline, state, terms)?;
         let mut loads = Vec::from_iter(pipeline.lanes.iter().map(|_| Load::default()));
-        let mut overlap = Overlap::default();
-        let has_known = plan.add_new(pipeline, state, target, &mut loads, &mut overlap)?;
+        let mut traces = Traces::default();
+        let has_known = plan.add_new(pipeline, state, target, &mut loads, &mut traces)?;
         if has_known {
-            plan.add_known(pipeline, state, target, &mut loads, &mut overlap)?;
+            plan.add_known(pipeline, state, target, &mut loads, &mut traces)?;
         }
-        if state.is_live && !terms.is_resumed && plan.record.digests.is_empty() {
-            overlap.refuse_repeated_copy()?;
+        if !terms.is_resumed {
+            traces.check(pipeline, state, &plan.record.digests, &mut plan.notes)?;
         }
         plan.steps.sort_by_key(|step| (step.stage, step.item.db));
         plan.missing = loads.iter().map(|load| load.missing.0).sum();
@@ -202,7 +203,7 @@ impl<'a> Plan<'a> {
         state: &'a State,
         target: &Target,
         loads: &mut [Load<'a>],
-        overlap: &mut Overlap,
+        traces: &mut Traces<'a>,
     ) -> Result<bool> {
         let (mut has_known, mut has_jobs, mut has_library) = (false, false, false);
         for item in state.items() {
@@ -219,8 +220,8 @@ impl<'a> Plan<'a> {
                 self.steps.extend((step.role == Role::Counter).then_some(step));
                 continue;
             }
-            if step.role == Role::Other {
-                overlap.missing.add_item(&step.item, "is missing");
+            if state.is_live && step.role == Role::Other {
+                traces.add(&step.item, false);
             }
             let load = &mut loads[pipeline.lane_of(&step.item.key)?];
             load.add(&step.item, target.bytes(step.item.entry), self.present.has(step.item.entry));
@@ -247,7 +248,7 @@ impl<'a> Plan<'a> {
         state: &'a State,
         target: &Target,
         loads: &mut [Load<'a>],
-        overlap: &mut Overlap,
+        traces: &mut Traces<'a>,
     ) -> Result<()> {
         let (mut refilled, mut displaced) = (Keys::default(), Keys::default());
         for db in state.databases() {
@@ -276,8 +277,11 @@ impl<'a> Plan<'a> {
                     }
                     if finding.wanted.is_empty() {
                         self.deleted += u64::from(!is_present);
-                        let is_equal = is_present && finding.conflict.is_none();
-                        overlap.equal += u64::from(is_equal && state.role(&item) == Role::Other);
+                        let is_equal = state.is_live && is_present && finding.conflict.is_none();
+                        if is_equal && !self.record.knows(&item) && state.role(&item) == Role::Other
+                        {
+                            traces.add(&item, true);
+                        }
                         continue;
                     }
                     let share = finding.wanted.iter().filter(|it| **it).count();
@@ -359,28 +363,6 @@ impl<'a> Plan<'a> {
 
     pub fn is_alive(&self, entry: &Entry) -> bool {
         is_alive(entry, self.terms.now)
-    }
-}
-
-/// The source's keys that belong to no job library, by what the target has of them.
-#[derive(Default)]
-struct Overlap {
-    equal: u64,
-    missing: Keys,
-}
-
-impl Overlap {
-    /// A complete copy without jobs makes the target equal to the source, so it leaves no record. Its only trace is its keys.
-    fn refuse_repeated_copy(&self) -> Result<()> {
-        ensure!(
-            self.missing.count == 0 || self.equal < self.missing.count,
-            "the target has {} of the source already, as after an earlier copy. It lacks {}, which the application may have deleted since:\n{}\n\
-             --match copies the ones that you want. If the target is not in use yet, --replace makes it equal to the source.",
-            stdx::plural(self.equal, "key"),
-            self.missing.count,
-            self.missing
-        );
-        Ok(())
     }
 }
 

@@ -57,11 +57,19 @@ pub struct Reader {
     /// The longest round trip of PTTL so far.
     delay_ms: i64,
     round_keys: usize,
+    /// False once the server has refused MGET, or has turned out to be a cluster.
+    may_get: bool,
 }
 
 impl Reader {
     pub fn new(clock: Clock) -> Reader {
-        Reader { clock, options: DecodeOptions::default(), delay_ms: 0, round_keys: 4 }
+        Reader {
+            clock,
+            options: DecodeOptions::default(),
+            delay_ms: 0,
+            round_keys: 4,
+            may_get: true,
+        }
     }
 
     /// How far two of its readings of one expiry time can be apart.
@@ -80,11 +88,24 @@ impl Reader {
         let mut done = 0;
         while let round @ [_, ..] = &keys[done..keys.len().min(done + self.round_keys)] {
             let (times, mut bytes) = (self.expiry_times(pipeline, db, round)?, 0);
-            ask(pipeline, db, "DUMP", round, &mut |at, reply| {
+            let mut pass = |at: usize, reply: &Value, is_string| {
                 let (payload, options) = (reply.as_bytes(), &self.options);
                 bytes += payload.map_or(0, <[u8]>::len);
-                visit(done + at, Dumped { payload, expire_at: times[at], options })
-            })?;
+                visit(done + at, Dumped { payload, is_string, expire_at: times[at], options })
+            };
+            // Among many small keys, one MGET costs the server a fraction of a DUMP for each string.
+            let is_worth_it = self.may_get && self.round_keys == ROUND_KEYS_MAX;
+            let strings = if is_worth_it { strings(pipeline, db, round)? } else { Vec::new() };
+            self.may_get &= !(is_worth_it && strings.is_empty());
+            let mut rest = Vec::new();
+            for at in 0..round.len() {
+                match strings.get(at).filter(|it| it.as_bytes().is_some()) {
+                    Some(string) => pass(at, string, true)?,
+                    None => rest.push(at),
+                }
+            }
+            let names = Vec::from_iter(rest.iter().map(|at| round[*at]));
+            ask(pipeline, db, "DUMP", &names, &mut |at, reply| pass(rest[at], &reply, false))?;
             let fitting = ROUND_BYTES / (bytes / round.len()).max(1);
             self.round_keys = fitting.clamp(1, (2 * self.round_keys).min(ROUND_KEYS_MAX));
             done += round.len();
@@ -112,6 +133,8 @@ impl Reader {
 /// A server's answers about a key.
 pub struct Dumped<'a> {
     pub payload: Option<&'a [u8]>,
+    /// The payload is a string's plain text.
+    pub is_string: bool,
     /// By the reader's clock.
     pub expire_at: Option<i64>,
     options: &'a DecodeOptions,
@@ -120,6 +143,9 @@ pub struct Dumped<'a> {
 impl Dumped<'_> {
     pub fn decode(&self, key: &[u8]) -> Result<Stored> {
         let Some(payload) = self.payload else { return Ok(Stored::Nothing) };
+        if self.is_string {
+            return Ok(Stored::Value(structures::Value::Str(payload.into()), self.expire_at));
+        }
         let why = match restore_payload(payload, self.options) {
             Ok(value) => return Ok(Stored::Value(value, self.expire_at)),
             // A hash whose fields have all expired.
@@ -138,6 +164,18 @@ impl Dumped<'_> {
         };
         bail!("cannot read {}: {why}", show_key(key))
     }
+}
+
+/// The reply to MGET, which is empty if the server refuses it.
+fn strings(pipeline: &mut Pipeline, db: usize, keys: &[&[u8]]) -> Result<Vec<Value>> {
+    let lane = pipeline.lane_for(db, keys[0])?;
+    if !lane.master.report.cluster.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(match lane.try_call(&[&[&b"MGET"[..]], keys].concat())? {
+        Value::Array(values) if values.len() == keys.len() => values,
+        _ => Vec::new(),
+    })
 }
 
 /// Sends one command for each key, and fails at an error reply.

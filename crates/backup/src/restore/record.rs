@@ -46,6 +46,11 @@ fn id(state: &State, lifetime: Lifetime) -> u64 {
     state.origin << 1 | u64::from(lifetime == Lifetime::Kept)
 }
 
+/// Whether this [`Companion::Merged`] key belongs to the kept record of another source.
+pub fn outlasts_other_run(state: &State, name: &[u8]) -> bool {
+    Companion::id(name).is_some_and(|own| own & 1 == 1 && own != id(state, Lifetime::Kept))
+}
+
 impl Record {
     /// Reads those of the target's [`Companion::Merged`] keys that concern this source.
     pub fn load(pipeline: &mut Pipeline, state: &State, names: Vec<Name>) -> Result<Record> {

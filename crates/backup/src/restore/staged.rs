@@ -37,6 +37,8 @@ pub fn is_large(entry: &Entry) -> bool {
         ValueRef::Str(string) => string.len() > 8 * LARGE_BYTES,
         // Its size is limited, and only a whole text could be checked.
         ValueRef::Json(_) => false,
+        // Counting is quicker than measuring, and no element takes less than 16 bytes.
+        ValueRef::Zset(zset) if zset.len() > LARGE_BYTES / 16 => true,
         _ => plain_size(entry) > LARGE_BYTES,
     }
 }

@@ -54,6 +54,8 @@ pub struct Rebuilt {
     pub is_live: bool,
     /// The moment is one of the target's own, and no flush or lost shard has followed it. A set then lacks only what was removed.
     pub is_own_past: bool,
+    /// The moment is that before the target's own last flush.
+    pub undoes_last_flush: bool,
 }
 
 /// Names a source by these facts, in every run and release alike.
@@ -217,7 +219,22 @@ impl State {
     pub fn get(&self, db: usize, stored: &[u8]) -> Option<&Entry> {
         let (place, key) = Place::of(self.target.is_cluster, db, stored);
         let entry = self.routes.get(&place)?.iter().find_map(|&source| self.in_source(source, key));
-        entry.filter(|_| Companion::parse(key).is_none())
+        entry.filter(|_| self.is_data(key))
+    }
+
+    /// Whether a key of the source is restored. The lasting record of another run is, because it describes the keys beside it.
+    fn is_data(&self, key: &[u8]) -> bool {
+        match Companion::parse(key) {
+            None => true,
+            Some((Companion::Merged, _))
+                if !self.is_live
+                    && self.filter.pattern.is_none()
+                    && self.filter.slots.is_none() =>
+            {
+                super::record::outlasts_other_run(self, key)
+            }
+            Some(_) => false,
+        }
     }
 
     /// The real databases of the target that may get keys.
@@ -250,7 +267,7 @@ impl State {
                 let is_wanted = own == source
                     && is_alive(entry, self.time.unwrap_or(0))
                     && self.filter.matches(source, key)
-                    && Companion::parse(key).is_none()
+                    && self.is_data(key)
                     && preferred.iter().all(|&other| self.in_source(other, key).is_none());
                 is_wanted.then(|| Item {
                     db,

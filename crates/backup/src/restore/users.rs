@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use group::wire::{PORT_FIELD, Request, Rotation};
 use resp::Value;
 use topology::{Link, items, text};
@@ -34,7 +34,8 @@ pub fn of_server(
     source: &mut Servers,
     target: &mut Servers,
     read: ReadSettings,
-) -> Result<(Settings, Vec<Rotation>)> {
+    replaces: bool,
+) -> Result<Option<(Settings, Vec<Rotation>)>> {
     let own = target.options().login.and_then(|login| login.user).unwrap_or("default".into());
     let listed = persist(target, "target", |pipeline| pipeline.lanes[0].call(&[b"ACL", b"LIST"]))?;
     let lines = Vec::from_iter(items(&listed).iter().map(text));
@@ -53,6 +54,24 @@ pub fn of_server(
     let (users, directives, warnings) =
         found.map_err(|why| anyhow!(why)).context("cannot read the source's users and settings")?;
     warnings.iter().for_each(|warning| say!("Warning: {warning}"));
+    let others = users
+        .keys()
+        .map(|name| String::from_utf8_lossy(name))
+        .filter(|name| name != admin && name != "default");
+    let (present, missing): (Vec<_>, Vec<_>) = others.partition(|name| rules_of(name).is_some());
+    // Users are written last, so an earlier copy was complete, and the target may have revoked logins since.
+    if !replaces && !present.is_empty() {
+        ensure!(
+            missing.is_empty(),
+            "the target has users of the source already, and may have deleted these since: {}. \
+             Leave out --with-settings. If the target is not in use yet, --replace makes it equal to the source.",
+            topology::printable(&missing.join(", "))
+        );
+        say!(
+            "Warning: the target has the source's users already, so it keeps its users and settings. --replace overwrites them."
+        );
+        return Ok(None);
+    }
     let mut rotations = Vec::new();
     if master.report.info.has(PORT_FIELD) {
         let roster = machine::ask(&master, &options, &Request::Status);
@@ -61,7 +80,7 @@ pub fn of_server(
         rotations.extend(roster.rotations.all().cloned());
     }
     let directives = directives.into_iter().map(|(name, value)| (name.into(), value)).collect();
-    Ok((Settings { users, directives }, rotations))
+    Ok(Some((Settings { users, directives }, rotations)))
 }
 
 /// Before the keys, which may need the limits.

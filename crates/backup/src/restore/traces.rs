@@ -1,0 +1,73 @@
+//! Keeps a repeated copy from undoing the application's deletions if the target has no [record](super::record) of the earlier one.
+//!
+//! A complete copy without jobs makes the target equal to the source, so its only trace is its keys. An unrecorded key with the
+//! source's value and expiry time is such a trace, and so are as many equal keys as missing ones.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use stdx::plural;
+
+use super::compare::Keys;
+use super::digest::{Digest, Digests, key_id};
+use super::naming::Place;
+use super::pipeline::Pipeline;
+use super::record::Notes;
+use super::state::{Item, State};
+
+/// What each database of the target has of the source's unrecorded keys, apart from those of job libraries.
+#[derive(Default)]
+pub struct Traces<'a>(BTreeMap<Place, Database<'a>>);
+
+struct Database<'a> {
+    any: Item<'a>,
+    equal: u64,
+    has_equal_ttl: bool,
+    missing: Keys,
+}
+
+impl<'a> Traces<'a> {
+    /// The key is equal on the target, or else missing.
+    pub fn add(&mut self, item: &Item<'a>, is_equal: bool) {
+        let new = || Database {
+            any: item.clone(),
+            equal: 0,
+            has_equal_ttl: false,
+            missing: Keys::default(),
+        };
+        let database = self.0.entry(item.place).or_insert_with(new);
+        if is_equal {
+            database.equal += 1;
+            database.has_equal_ttl |= item.entry.stamp().is_some();
+        } else {
+            database.missing.add_item(item, "is missing");
+        }
+    }
+
+    /// Fails at a trace beside missing keys. A run marks the record before its first write, because the last keys of an interrupted
+    /// run are unrecorded too.
+    pub fn check(
+        &self,
+        pipeline: &Pipeline,
+        state: &State,
+        record: &Digests,
+        notes: &mut Notes,
+    ) -> Result<()> {
+        let selection = [b"\0match ", state.filter.pattern.as_deref().unwrap_or(b"*")].concat();
+        for (place, Database { any, equal, has_equal_ttl, missing }) in &self.0 {
+            let mark = Digest::differing(key_id(place.number(), &selection));
+            if record.has(mark) {
+                continue;
+            }
+            ensure!(
+                missing.count == 0 || (*equal < missing.count && !has_equal_ttl),
+                "the target has {} of the source already, as after an earlier copy. It lacks {}, which the application may have deleted since:\n{missing}\n\
+                 --match copies the ones that you want. If the target is not in use yet, --replace makes it equal to the source.",
+                plural(*equal, "key"),
+                missing.count,
+            );
+            notes.of(pipeline, any)?.push(mark);
+        }
+        Ok(())
+    }
+}
