@@ -94,7 +94,7 @@ impl Request {
         if queue.is_some() && transactions::watched_key_changed(session, keys) {
             return Err(Stop::Aborted);
         }
-        let is_write = || any_command(command, args, queue, |it, args| replay::may_write(it, args));
+        let is_write = || any_command(command, args, queue, replay::may_write);
         let permit = session.routed.permit(&node.routed.replay, is_write).map_err(Stop::Refuse)?;
         Ok(Request::new(worker, reply, permit))
     }

@@ -85,7 +85,6 @@ impl Node {
 
     /// Runs a command of a script, under the script's stripes. The error, whose reply is written, is
     /// to be counted.
-
     pub(crate) fn run_in_script(
         &self,
         worker: &mut Worker,
