@@ -1,6 +1,6 @@
-"""Counts the instructions of a pipelined SET and GET on one server, with valgrind. Run it with `pytest -s`.
+"""Counts the instructions of a pipelined SET and GET on one server, with valgrind and strace.
 
-A figure is the difference between a short run and a long one, so it leaves out the server's start and end.
+Run it with `pytest -s`. A figure is the difference between a short run and a long one, without the start and the end.
 """
 
 import re
@@ -14,6 +14,8 @@ from harness import encode, free_port, redoubt_binary, wait_until
 PIPELINE, KEYS = 32, 3200
 SHORT, LONG = 100, 6100
 REPLIES = {"SET": b"+OK\r\n", "GET": b"$3\r\nabc\r\n"}
+# PR_GET_AUXV would give the server the address of a vDSO that valgrind has unmapped.
+WITHOUT_PRCTL = ["strace", "-fqo", "/dev/null", "--seccomp-bpf", "--trace=prctl", "--inject=prctl:error=EINVAL"]
 
 
 def send(connection, command, pipelines):
@@ -28,7 +30,7 @@ def send(connection, command, pipelines):
 def instructions(directory, command, aof, pipelines):
     directory.mkdir()
     port, counts = free_port(), directory / "counts"
-    valgrind = ["valgrind", "-q", "--tool=callgrind", f"--callgrind-out-file={counts}"]
+    valgrind = [*WITHOUT_PRCTL, "valgrind", "-q", "--tool=callgrind", f"--callgrind-out-file={counts}"]
     options = ["--port", str(port), "--save", "", "--appendonly", aof, "--threads", "1", "--logfile", "log"]
     with subprocess.Popen([*valgrind, redoubt_binary(), "server", *options], cwd=directory) as server:
         try:
@@ -36,6 +38,8 @@ def instructions(directory, command, aof, pipelines):
             with socket.create_connection(("127.0.0.1", port)) as connection:
                 send(connection, "SET", KEYS // PIPELINE)
                 send(connection, command, pipelines)
+                connection.sendall(encode("SHUTDOWN", "NOSAVE"))
+                assert server.wait(60) == 0
         finally:
             server.terminate()
     return int(re.search(r"^totals: (\d+)", counts.read_text(), re.M)[1])

@@ -7,7 +7,6 @@ import select
 import socket
 import subprocess
 import threading
-import time
 import types
 
 import pytest
@@ -260,8 +259,7 @@ def test_a_source_with_tls(world, certs):  # noqa: F811
 
 @FULL
 def test_a_killed_copy_can_be_run_again(world):
-    """With -s, it prints the time of a whole copy of E2E_COPY_KEYS keys."""
-    count = int(os.environ.get("E2E_COPY_KEYS", "50000"))
+    count = 50_000
     source, target = world.server("redis", HOSTED), Group(world, "three").start().machines[0]
     source.cmd("DEBUG", "POPULATE", count)
     with contextlib.closing(target.raw()) as watcher, start(source, target, "--yes") as process:
@@ -269,10 +267,6 @@ def test_a_killed_copy_can_be_run_again(world):
         process.kill()
     assert target.cmd("DBSIZE") < count
     assert "Compared:" in copy(source, target) and target.cmd("DBSIZE") == count
-    target.cmd("FLUSHALL")
-    began = time.monotonic()
-    copy(source, target)
-    print(f"{count} keys copied in {time.monotonic() - began:.1f} s")
 
 
 class Provider:

@@ -4,31 +4,21 @@
 //! [`Node`] is shared by all workers and jobs. A worker feeds the requests of its connections to
 //! [`Node::handle`] and sends what that writes. Sockets, threads, files and clocks are on the other
 //! side: what the node needs of them it asks of a [`Host`], and other workers' connections are
-//! reached only through [`Mailbox`]es. See `ARCHITECTURE.md` for the path of a write.
-
-// Parts. Each imports only those before it.
-mod base;
-
-mod storage;
-
-mod clients;
-
-mod memory;
+//! reached only through [`Mailbox`]es. `ARCHITECTURE.md` shows the parts and flows, and the path of a write.
 
 mod access;
-
-mod messages;
-
-mod routed;
-
-mod slots;
-
-// The flows, which join the parts, and the node itself.
+mod base;
+mod clients;
 pub mod command;
 mod data_host;
 mod exec;
 mod failover;
+mod memory;
+mod messages;
 mod node;
+mod routed;
+mod slots;
+mod storage;
 mod writers;
 
 #[cfg(test)]
@@ -54,11 +44,10 @@ pub use clients::info::{ClientInfo, ClientKind, ClientNames, Track};
 pub use clients::reserved::TOO_MANY_CLIENTS;
 pub use clients::user::UserCell;
 pub use command::group_settings;
-pub use command::user_lines::{check_user_lines, check_users};
-
 pub use command::pubsub::leave_shard;
 pub use command::queue_watch::{QueueReport, QueueState};
 pub use command::status::Status;
+pub use command::user_lines::{check_user_lines, check_users};
 pub use data_host::{DataHost, DebugHost, PeerHost, StateHost};
 pub use exec::Next;
 pub use exec::block::{Blocked, Blocking};

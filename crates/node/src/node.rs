@@ -8,7 +8,6 @@ use crate::exec::sentinel_mode::SentinelMode;
 use crate::routed::Routed;
 use crate::slots::Slots;
 use crate::{Base, DataHost, Memory, MemoryLimit, Messages, NodeOptions, Storage, lock};
-
 use config::Config;
 use keyspace::Keyspace;
 use replication::Log;

@@ -7,7 +7,6 @@
 use crate::access::Access;
 use crate::base::command_table::CommandId;
 use crate::clients::user::UserCell;
-
 use acl::Denied;
 use resp::Args;
 

@@ -41,7 +41,9 @@ impl Node {
         if session.multi.is_some() && flags.contains(Flags::NO_MULTI) {
             return Admission::refuse("ERR Command not allowed inside a transaction");
         }
-        if let Some(error) = self.refuse_user(worker, session, command, args) {
+        if !session.user.is_free()
+            && let Some(error) = self.refuse_user(worker, session, command, args)
+        {
             return Admission::Refuse(error);
         }
         if flags.contains(Flags::ADMIN)

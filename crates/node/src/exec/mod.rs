@@ -45,13 +45,11 @@ use self::request::{Request, Stop};
 pub(crate) use self::route::NOT_LOCAL;
 use self::run::Outcome;
 pub(crate) use self::sync_mode::NOT_APPOINTED;
+use crate::base::stats::bump;
 use crate::exec::connection::{HoldReason, State};
-use crate::exec::session::{Caller, ReplyMode};
-
 use crate::exec::prepare::Prepared;
 use crate::exec::registry::CommandRef;
-
-use crate::base::stats::bump;
+use crate::exec::session::{Caller, ReplyMode};
 use crate::messages::tracking::Own;
 use crate::{Mode, Node, Session, Worker};
 use commands::{CommandError, Flags};
@@ -138,7 +136,7 @@ impl Node {
             }),
         };
         self.after_unlock(worker, &mut Own { id: session.info.id, after: &mut session.after });
-        session.routed.count(replay::ending(next), reply, mark, session.multi.is_some());
+        session.routed.count(|| replay::ending(next), reply, mark, session.multi.is_some());
 
         if let Some(asked) = asked
             && next == Next::Continue

@@ -139,6 +139,7 @@ impl Record {
     }
 
     /// Nothing collected.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty() && self.itself.is_none()
     }
@@ -343,11 +344,17 @@ impl Node {
 
     /// Appends the worker's record; returns the position after it, `None` if there was nothing. `command` is what ran
     /// if that was one command alone.
+    #[inline]
     pub(crate) fn append_record(
         &self,
         worker: &mut Worker,
         command: Option<&Args<'_>>,
     ) -> Option<Position> {
+        let is_blank = worker.record.is_empty() && worker.record.replies.is_empty();
+        (!is_blank).then(|| self.append_collected(worker, command))
+    }
+
+    fn append_collected(&self, worker: &mut Worker, command: Option<&Args<'_>>) -> Position {
         let record = &mut worker.record;
         if record.has_writes() {
             self.storage.mark_time(worker.now.unix());
@@ -367,13 +374,11 @@ impl Node {
                     false => self.append_part(worker.index, part),
                 };
                 record.replies.clear();
-                return Some(self.note_appended(worker, position));
+                return self.note_appended(worker, position);
             }
             record.push_args(Some(db), targets, args);
         }
-        if record.is_empty() && !is_for_routers {
-            return None;
-        }
+
         let position = match &parts_of(&record.parts, &record.bytes)[..] {
             parts if is_for_routers => {
                 let messages = record.messages.iter().map(|place| &record.bytes[place.clone()]);
@@ -384,7 +389,7 @@ impl Node {
             more => self.log.append(&AppendRecord::new(more)),
         };
         record.clear();
-        Some(self.note_appended(worker, position))
+        self.note_appended(worker, position)
     }
 
     #[inline]

@@ -61,16 +61,20 @@ impl RoutedSession {
         numbering.map(|it| replay.permit(it).map_err(CommandError::new)).transpose()
     }
 
-    /// Counts a command that has ended with the reply after `mark`. `ending` is `None` if the command runs again.
+    /// Counts a command that has ended with the reply after `mark`. `ending` gives `None` if the command runs again.
     #[inline]
     pub(crate) fn count(
         &mut self,
-        ending: Option<Ending>,
+        ending: impl FnOnce() -> Option<Ending>,
         reply: &Reply,
         mark: ReplyMark,
         in_multi: bool,
     ) {
-        let Some((numbering, ending)) = self.numbering.as_mut().zip(ending) else { return };
+        let Some((numbering, ending)) =
+            self.numbering.as_mut().and_then(|it| Some((it, ending()?)))
+        else {
+            return;
+        };
         match reply.is_shared() {
             // It is too large to keep.
             true => numbering.count(Ending::Other, b"$", false),

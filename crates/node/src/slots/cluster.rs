@@ -18,7 +18,6 @@ use cluster::{
 };
 use commands::CommandError;
 use config::{ClusterEndpointType, Config};
-
 use resp::Args;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;

@@ -1,14 +1,13 @@
 //! The settings and measurements of a node that belongs to a group with shards (`redoubt node --shards`).
 
 use crate::base::lock;
-use structures::Entry;
-
 use keyspace::{Database, DbStripe, Evictable, Keyspace, StripeMask};
 use resp::info::Fields;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock};
 use stdx::Prng;
+use structures::Entry;
 
 /// The keys that are measured of a whole database, and of a spread one in each stripe. The others are taken to be like them.
 const WHOLE_SAMPLES: usize = 512;

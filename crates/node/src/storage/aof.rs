@@ -41,7 +41,7 @@ pub struct Aof {
     error: Mutex<Option<String>>,
     has_error: AtomicBool,
     /// When a router first met the present disk fault, in monotonic milliseconds, or 0.
-    pub(crate) fault_met_at: std::sync::atomic::AtomicU64,
+    pub(crate) fault_met_at: AtomicU64,
     by_workers: AtomicBool,
     /// Position up to which a replica has dropped records instead of writing them.
     dropped_to: AtomicU64,
@@ -74,13 +74,18 @@ impl Aof {
     /// Whether its first base is being written. After a failure, writes are refused instead of held.
     #[inline]
     pub fn awaits_base(&self) -> bool {
-        self.state() == AofState::WaitRewrite && !self.has_error.load(Acquire)
+        self.state() == AofState::WaitRewrite && !self.has_error()
+    }
+
+    #[inline]
+    pub(super) fn has_error(&self) -> bool {
+        self.has_error.load(Acquire)
     }
 
     /// The operating system's error for which writes are refused, if any.
     #[inline]
     pub fn error(&self) -> Option<String> {
-        if self.has_error.load(Acquire) { lock(&self.error).clone() } else { None }
+        if self.has_error() { lock(&self.error).clone() } else { None }
     }
 
     /// True while workers write it ([`Storage::write_file`]) rather than the AOF thread.

@@ -24,12 +24,22 @@ impl Storage {
         self.base.ha.in_sync().awaits_members() && now < since + FAILOVER_MS
     }
 
-    /// The disk fails us. Source: redis 7.0 `server.c:writeCommandsDeniedByDiskError`, `script.c:scriptPrepareForRun`.
+    /// The error for a write, if the disk fails or this master has come back without its data.
+    #[inline]
     pub(crate) fn refuse_for_disk(
         &self,
         config: &config::Config,
         writer: Writer,
     ) -> Option<CommandError> {
+        let may_fail = self.persistence.bgsave_failed()
+            || self.aof.has_error()
+            || self.base.ha.role().writes() != role::Writes::Serve;
+        if may_fail { self.disk_error(config, writer) } else { None }
+    }
+
+    /// Source: redis 7.0 `server.c:writeCommandsDeniedByDiskError`, `script.c:scriptPrepareForRun`.
+    #[cold]
+    fn disk_error(&self, config: &config::Config, writer: Writer) -> Option<CommandError> {
         const UNABLE: &str = "but it's currently unable to persist to disk.";
         const BLOCKED: &str =
             "Writable scripts are blocked. Use 'no-writes' flag for read only scripts.";

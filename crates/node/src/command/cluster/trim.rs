@@ -3,7 +3,6 @@
 //! Those servers replicate the commands themselves. We log one DEL per key, which every replica understands.
 
 use super::change::{ranges_from, slot};
-
 use crate::{After, NodeCtx};
 use cluster::SlotSet;
 use commands::CommandError;

@@ -3,7 +3,6 @@
 use super::ImportApplier;
 use crate::Node;
 use cluster::{SLOTS, SlotSet};
-
 use keyspace::{Database, Keys, StripeMask};
 use structures::Entry;
 
