@@ -94,6 +94,11 @@ def test_names_and_labels_are_those_of_redis_exporter(world):
         assert {name: ours.get(name) for name in expected} == expected
 
 
+def test_a_disabled_info_closes_the_metrics(world):
+    node = world.server(PRODUCT, "rename-command INFO ''")
+    assert request(node.http, "/metrics").status == 401
+
+
 @pytest.mark.parametrize("role", ["server", "sentinel"])
 def test_metrics_need_a_user_who_may_run_info(world, role):
     users = ["requirepass secret", "user watch on >a:b +info", "user app on >app +ping", "user gone off >x +@all"]

@@ -26,7 +26,6 @@ mod testkit;
 #[cfg(test)]
 mod tests;
 
-pub use access::http::InfoAccess;
 pub use access::{Access, ProofScope};
 pub use base::host::{ControlHost, Host, MemoryFacts, Now, ProcessFacts, ShutdownHow};
 pub use base::hot_keys::HotKeys;
@@ -44,6 +43,7 @@ pub use clients::info::{ClientInfo, ClientKind, ClientNames, Track};
 pub use clients::reserved::TOO_MANY_CLIENTS;
 pub use clients::user::UserCell;
 pub use command::group_settings;
+pub use command::health::InfoAccess;
 pub use command::pubsub::leave_shard;
 pub use command::queue_watch::{QueueReport, QueueState};
 pub use command::status::Status;

@@ -9,7 +9,7 @@
 pub(crate) mod announced;
 pub(crate) mod files;
 mod group_settings;
-pub(crate) mod http;
+
 pub(crate) mod members;
 mod proofs;
 mod routers;
@@ -139,8 +139,6 @@ impl Access {
         self.base.commands.catalog(self.base.is_sentinel())
     }
 
-    // ---- judging -------------------------------------------------------------------------------
-
     /// Checks whether a user may run a request with database `db` selected.
     #[inline]
     pub fn check_user(
@@ -215,8 +213,6 @@ impl Access {
         };
         lock(&self.log).add(incident, max);
     }
-
-    // ---- changing ------------------------------------------------------------------------------
 
     /// A user with these rules applied, or a new one; all rules or none. Source: redis 7.2 `acl.c:aclCommand`.
     pub(crate) fn edited_user(
@@ -308,8 +304,6 @@ impl Access {
         self.group_settings.drift().note_change();
         ends_own
     }
-
-    // ---- files ---------------------------------------------------------------------------------
 
     /// While this is held, no user is deleted. So whoever deletes one finds every connection that has logged in as that user.
     pub(crate) fn hold_users(&self) -> impl Drop + use<'_> {

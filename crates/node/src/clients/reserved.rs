@@ -16,7 +16,7 @@ pub const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
 const UNKNOWN_MS: u64 = 2000;
 const OPERATORS_MAX: usize = 8;
 
-/// The IDs of the seated connections. A lower one is older.
+/// The IDs of the connections that have a reservation. A lower one is older.
 #[derive(Default)]
 struct Holders {
     unknown: BTreeSet<u64>,
@@ -28,7 +28,7 @@ struct Holders {
 pub struct Reservations(Arc<Mutex<Holders>>);
 
 impl Reservations {
-    /// Reservations a new connection. Also returns the IDs of those that must be closed to make room.
+    /// Reserves a place for a new connection. Also returns the IDs of those that must be closed to make room.
     pub fn take(&self, id: u64, now_ms: u64, unknown_max: usize) -> (Reservation, Vec<u64>) {
         let Holders { unknown, operators } = &mut *lock(&self.0);
         let mut displaced = Vec::new();

@@ -1,7 +1,19 @@
 //! What the HTTP endpoint needs beyond the status snapshot. Nothing here takes a stripe.
 
-use crate::Node;
+use crate::{ClientInfo, Node};
+use acl::{Context, Reason};
 use role::{Hold, Refusal, Writes};
+
+/// The result of a login without a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InfoAccess {
+    /// The user may run INFO.
+    Granted,
+    /// The login is missing or wrong.
+    NeedsLogin,
+    /// The user may not run INFO.
+    Forbidden,
+}
 
 impl Node {
     /// Why clients should not be sent here, whatever the role.
@@ -38,5 +50,28 @@ impl Node {
         } else {
             return None;
         })
+    }
+
+    /// Checks a user and password from `addr`. A refusal goes to ACL LOG.
+    pub fn info_access(&self, addr: &str, login: Option<(&[u8], &[u8])>) -> InfoAccess {
+        let may_run = |user: &crate::clients::user::UserCell| {
+            let args = resp::OwnedArgs::from_parts(&["info"]);
+            let info = self.find_full(b"info");
+            info.is_some_and(|info| self.access.check_user(user, 0, info, &args.as_args()).is_ok())
+        };
+        let Some((name, password)) = login else {
+            let is_open = self.access.is_open() && may_run(&self.access.default_user());
+            return if is_open { InfoAccess::Granted } else { InfoAccess::NeedsLogin };
+        };
+        let user = self.access.find(name).filter(|user| user.rules().admits(password));
+        let (access, reason, object) = match user {
+            Some(user) if may_run(&user) => return InfoAccess::Granted,
+            Some(_) => (InfoAccess::Forbidden, Reason::Command, b"info"),
+            None => (InfoAccess::NeedsLogin, Reason::Auth, b"AUTH"),
+        };
+        let now = self.base.now();
+        let client = ClientInfo::new(0, 0, addr.into(), "http".into(), -1, false, now.mono().0);
+        self.access.note_incident(now, &client, name, Context::Toplevel, reason, object);
+        access
     }
 }

@@ -104,7 +104,7 @@ impl Node {
         }
     }
 
-    /// [`Access::check_user`] for a connection. In a pinned database, key patterns may match the stored names or the plain ones.
+    /// [`crate::Access::check_user`] for a connection. In a pinned database, key patterns may match the stored names or the plain ones.
     #[inline]
     pub(crate) fn check_client(
         &self,

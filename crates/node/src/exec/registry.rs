@@ -76,7 +76,7 @@ pub struct Registry {
     pub of_sentinel: Vec<CommandRef>,
     /// Every command, subcommands included, by its index.
     pub by_index: Vec<CommandRef>,
-    /// The same for the parts.
+    /// Their specs by the same index, for the parts, which may not know what runs a command.
     pub(crate) specs: CommandTable,
 }
 

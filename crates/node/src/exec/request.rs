@@ -1,4 +1,5 @@
-//! The two steps that make a write safe. Single commands, EXEC, a master's stream and blocked clients all take them.
+//! The two steps that make a write safe. Single commands, EXEC and a master's stream take `begin` and `commit`. A blocked
+//! client's command runs inside another request's commit, and takes `resume` and `append`.
 //!
 //! Invariants:
 //!
@@ -65,6 +66,7 @@ impl Request {
         keys: &mut Keys<'_>,
         reply: &Reply,
     ) -> Result<Request, Stop> {
+        node.take_time(worker, keys);
         let flags = if queue.is_some() { Flags::WRITE } else { command.spec.flags };
         let is_current = match session.caller {
             Caller::Client if session.is_killed() => return Err(Stop::Close),
@@ -76,7 +78,7 @@ impl Request {
             Caller::File => node.log.tenure() == worker.tenure,
             Caller::Import => true,
         };
-        node.take_time(worker, keys);
+
         if !is_current {
             return Err(Stop::Readmit);
         }

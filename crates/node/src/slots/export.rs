@@ -1,7 +1,7 @@
 //! The source's side of an atomic slot migration: a snapshot of the slots' keys, and then their part of the log.
 //!
 //! The other node takes the bytes piece by piece with ordinary requests (CLUSTER SYNCSLOTS READ), at its own
-//! pace. The snapshot is made by the program around the node ([`crate::Host::export_slots`]), which waits
+//! pace. The snapshot is made by the program around the node ([`crate::PeerHost::export_slots`]), which waits
 //! while too much of it was not taken. The log is read when it is asked for: a registered cursor keeps
 //! what was not.
 //!

@@ -31,6 +31,7 @@ impl Storage {
         config: &config::Config,
         writer: Writer,
     ) -> Option<CommandError> {
+        // Every reason in `disk_error` needs its quick test here.
         let may_fail = self.persistence.bgsave_failed()
             || self.aof.has_error()
             || self.base.ha.role().writes() != role::Writes::Serve;

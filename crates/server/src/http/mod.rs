@@ -79,7 +79,7 @@ impl Source for Process {
             return Err(Denial::no_certificate());
         }
         let login = login.map(|login| (login.user.as_slice(), login.password.as_slice()));
-        match node.access.info_access(&peer.addr.to_string(), login) {
+        match node.info_access(&peer.addr.to_string(), login) {
             InfoAccess::Granted => Ok(()),
             InfoAccess::NeedsLogin => Err(Denial::Login),
             InfoAccess::Forbidden => Err(Denial::no_info_permission()),
