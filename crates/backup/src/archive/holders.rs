@@ -30,7 +30,8 @@ impl Evidence<'_> {
         let is_open = |at: usize| claims[at].iter().any(|it| has(&it.slots.open, slot));
         let mut all: Vec<usize> = (0..claims.len()).collect();
         if let Some(&owner) = all.iter().find(|&&at| owns(at) == [true; 2] && !is_open(at)) {
-            return Some((vec![owner], true));
+            // A master that is cut off during a handover goes on claiming the slot.
+            return Some((vec![owner], all.iter().all(|&at| owns(at) != [false, true])));
         }
         if all.iter().all(|&at| owns(at) == [false; 2]) {
             return self.is_unassigned(slot).then(|| (Vec::new(), true));

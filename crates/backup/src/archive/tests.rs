@@ -385,6 +385,20 @@ fn a_founding_is_no_gap() {
 }
 
 #[test]
+fn a_master_that_was_cut_off_with_the_follower_makes_no_moment_exact() {
+    let steady = |serial, owned, times: [i64; 2]| shard(serial, &times.map(|at| (at, owned, None)));
+    let mut stale = steady(0, (0, 49), [100, 700]);
+    let taker = [(100, (50, 99), None), (300, (50, 99), None), (900, (40, 99), None)];
+    let handed_over = index(vec![stale.clone(), shard(1, &taker)]);
+    assert_eq!(spans(&handed_over), [(100, 299, true), (300, 700, false)]);
+
+    stale.position.mark = Some(400);
+    let later = [steady(2, (0, 39), [800, 900]), steady(3, (40, 49), [800, 900])];
+    let replaced = index([&[stale, steady(1, (50, 99), [100, 900])], &later[..]].concat());
+    assert_eq!(spans(&replaced), [(100, 400, true), (401, 700, false), (800, 900, true)]);
+}
+
+#[test]
 fn a_slot_has_no_gap_although_its_masters_show_the_move_at_other_times() {
     let claims = |serial, [before, after]: [(u16, u16); 2], [last, first]: [i64; 2]| {
         let all = [(100, before), (last, before), (first, after), (900, after)];
@@ -393,7 +407,7 @@ fn a_slot_has_no_gap_although_its_masters_show_the_move_at_other_times() {
     let (giving, taking) = ([(0, 49), (0, 39)], [(50, 99), (40, 99)]);
     for (gave, took) in [([300, 400], [200, 500]), ([200, 500], [300, 400])] {
         let index = index(vec![claims(0, giving, gave), claims(1, taking, took)]);
-        let (last, first) = (gave[0], took[1]);
+        let (last, first) = (gave[0].min(took[0]), took[1]);
         assert_eq!(
             spans(&index),
             [(100, last - 1, true), (last, first - 1, false), (first, 900, true)]

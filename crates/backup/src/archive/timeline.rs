@@ -138,6 +138,7 @@ impl Index {
                 table.push((slot, parts));
                 is_exact &= is_certain;
             }
+            is_exact &= !parts.iter().any(|part| self.may_be_replaced(part));
         } else {
             parts.truncate(1);
             table.push((0, vec![0]));
@@ -147,12 +148,24 @@ impl Index {
         Some(Point { time, parts, holders: table, is_exact, is_repeated })
     }
 
+    /// Whether a shard's master may have had a successor at the part's time. The follower finds that out from the successor's
+    /// history, unless that one has given slots away before the follower reached it. A replaced master takes no write.
+    fn may_be_replaced(&self, Part { chain, time, .. }: &Part<'_>) -> bool {
+        let Some(last) = chain.claims.last() else { return false };
+        let later = self.chains.iter().filter(|it| it.start() > chain.end());
+        let mut firsts = later.filter_map(|it| it.claims.first());
+        chain.position.mark.is_none_or(|written| written < *time)
+            && firsts.any(|it| it.slots.overlaps(&last.slots) && !it.slots.covers(&last.slots))
+    }
+
     /// The times at which [`Index::point`] may begin to give another kind of answer, ascending.
     fn edges(&self) -> Vec<i64> {
         let spans = self.chains.iter().flat_map(|chain| {
             let claims =
                 chain.claims.iter().flat_map(|it| [(it.from, it.until), (it.until, it.until)]);
-            claims.chain(chain.inexact.iter().copied()).chain([(chain.start(), chain.end())])
+            let written = chain.position.mark.map(|time| (chain.start(), time.min(chain.end())));
+            let own = chain.inexact.iter().copied().chain(written);
+            claims.chain(own).chain([(chain.start(), chain.end())])
         });
         let edges: BTreeSet<i64> = spans.flat_map(|(from, to)| [from, to + 1]).collect();
         edges.into_iter().collect()
