@@ -8,7 +8,7 @@ use indicatif::ProgressBar;
 use resp::Value;
 
 use crate::archive::Archive;
-pub use crate::archive::{Gap, Index, Span};
+pub use crate::archive::{Chain, Gap, Index, Span};
 use crate::dataset::{Build, Dataset};
 use crate::restore::naming::Place;
 use crate::store::Store;

@@ -27,6 +27,8 @@ pub struct Place {
     pub mine: bool,
     /// It is this node's master.
     pub my_master: bool,
+    /// It has this node's shard ID.
+    pub same_shard: bool,
 }
 
 /// What redirects depend on.
@@ -145,6 +147,12 @@ impl Routes {
     /// Whether this node or its master has a slot.
     pub fn is_of_shard(&self, slot: u16) -> bool {
         self.place(slot).is_some_and(|place| place.mine || place.my_master)
+    }
+
+    /// Whether another shard owns a slot. A replica may still list a former master of its own shard as the owner.
+    pub fn is_in_other_shard(&self, slot: u16) -> bool {
+        let is_former_master = |place: &Place| self.replica && place.same_shard;
+        !self.is_of_shard(slot) && self.place(slot).is_some_and(|place| !is_former_master(place))
     }
 
     /// Whether a slot is another shard's, and its keys are not coming here one by one.

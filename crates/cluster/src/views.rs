@@ -349,6 +349,7 @@ impl Cluster {
                     views: node.views.clone(),
                     mine: ix == self.me,
                     my_master: my_master == Some(ix),
+                    same_shard: node.shard.is_some() && node.shard == self.me().shard,
                 });
                 places.len() as u16
             })

@@ -209,3 +209,20 @@ fn commands_wait_until_a_claim_is_on_disk_or_the_disk_has_failed() {
         assert_eq!(routed(&bench, &[5001], query, keys), answer);
     }
 }
+
+#[test]
+fn a_former_master_of_a_replicas_shard_is_no_other_shard() {
+    let [me, master, former, other, own, theirs] = b"1234ab".map(id);
+    let bench = Bench::new(&format!(
+        "{me} 10.0.0.1:7000@17000,,shard-id={own} myself,slave {master} 0 0 3 connected\n\
+         {master} 10.0.0.2:7000@17000,,shard-id={own} master - 0 0 3 connected 0\n\
+         {former} 10.0.0.3:7000@17000,,shard-id={own} master - 0 0 2 connected 1\n\
+         {other} 10.0.0.4:7000@17000,,shard-id={theirs} master - 0 0 1 connected 2\n\
+         vars currentEpoch 3 lastVoteEpoch 0\n"
+    ));
+    let routes = bench.machine.routes(EndpointType::Ip);
+    assert_eq!(
+        [0, 1, 2, 3].map(|slot| routes.is_in_other_shard(slot)),
+        [false, false, true, false]
+    );
+}

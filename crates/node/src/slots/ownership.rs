@@ -64,8 +64,7 @@ impl Slots {
         }
         if !new.replica && (0..SLOTS).any(|slot| old.is_mine(slot) != new.is_mine(slot)) {
             self.routed.replay.routers.renew_wait(self.base.now().mono());
-            let was_away = |slot| !old.is_of_shard(slot) && old.place(slot).is_some();
-            let gained = (0..SLOTS).filter(|&slot| was_away(slot) && new.is_mine(slot));
+            let gained = (0..SLOTS).filter(|&it| old.is_in_other_shard(it) && new.is_mine(it));
             self.base.log.mark_gained(&SlotSet::from_iter(gained).ranges());
         }
     }

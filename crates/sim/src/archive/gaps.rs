@@ -4,7 +4,7 @@ use super::Backup;
 use super::check::{START_MS, true_time};
 use crate::world::Line;
 use crate::{HostId, Program, World};
-use backup::audit::{Gap, Index};
+use backup::audit::{Chain, Gap, Index};
 use group::wire::ShardId;
 use machine::Service;
 use std::collections::BTreeMap;
@@ -41,6 +41,24 @@ impl Evidence {
     fn looks(&self, times: RangeInclusive<i64>) -> &[Look] {
         let at = |time| self.looks.partition_point(|it| it.at <= time).saturating_sub(1);
         &self.looks[at(*times.start())..=at(*times.end()).max(at(*times.start()))]
+    }
+
+    /// Whether a new shard gave its slots back before a hindered follower could store its first snapshot.
+    fn is_undone_growth(&self, gap: Gap, index: &Index) -> bool {
+        let has_regained = |chain: &Chain| {
+            let slots = |time, side: usize| chain.claims_around(time).map(|it| &it[side].slots);
+            let all = [slots(gap.from - 1, 0), slots(gap.from, 1), slots(gap.to + 1, 1)];
+            matches!(all, [Some(before), Some(during), Some(after)] if !during.covers(before) && after.covers(before))
+        };
+        let (first, looks) = (&self.looks(START_MS..=gap.from), self.looks(gap.from..=gap.to));
+        let is_new = |shard: &ShardId| first.iter().any(|it| !it.masters.contains_key(shard));
+        let has_snapshot = |node: &str| {
+            index.chains.iter().any(|it| it.position.node == node && it.start() <= gap.to)
+        };
+        let mut masters = looks.iter().flat_map(|it| &it.masters);
+        index.chains.iter().any(has_regained)
+            && looks[0].term.is_none()
+            && masters.any(|(shard, (_, node))| is_new(shard) && !has_snapshot(node))
     }
 
     /// The cause of a gap that lasts from the end of a shard's chain until shards that were followed throughout have its slots.
@@ -107,7 +125,8 @@ impl World {
     pub(super) fn judge_gaps(&mut self) -> Result<(), String> {
         let evidence = &self.backup_state().seen.evidence;
         let causes = evidence.sightings.iter().map(|(gap, index, seen_at)| {
-            let unseen = || awaits_new_shard(*gap, index).then_some("a new shard had no snapshot yet");
+            let is_unseen = || awaits_new_shard(*gap, index) || evidence.is_undone_growth(*gap, index);
+            let unseen = || is_unseen().then_some("a new shard had no snapshot yet");
             let drained = || evidence.cause_in_drained_shard(*gap, index, *seen_at);
             self.cause_of(*gap, *seen_at).or_else(unseen).or_else(drained).ok_or_else(|| {
                 let (from, to) = (gap.from - START_MS, gap.to - START_MS);
