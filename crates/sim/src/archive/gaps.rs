@@ -102,6 +102,22 @@ fn awaits_new_shard(gap: Gap, index: &Index) -> bool {
     })
 }
 
+/// Whether a gap concerns slots that returned to an unwatched master, and that another shard did own in between.
+fn have_slots_returned(gap: Gap, index: &Index) -> bool {
+    let claims = || index.chains.iter().flat_map(|it| it.claims.iter().map(|claim| (it.id, claim)));
+    let mut pairs =
+        index.chains.iter().flat_map(|it| it.claims.windows(2).map(|pair| (it.id, pair)));
+    pairs.any(|(id, pair)| {
+        let mut returned = pair[1].slots.clone();
+        returned.owned = returned.open.clone();
+        let absence = pair[0].until..=pair[1].from;
+        (gap.from..=gap.to).contains(&pair[1].from)
+            && claims().any(|(other, it)| {
+                other != id && absence.contains(&it.from) && it.slots.overlaps(&returned)
+            })
+    })
+}
+
 impl World {
     pub(super) fn observe_machines(&self, Backup { bucket, seen, .. }: &mut Backup) {
         let cuts = self.sim.cuts();
@@ -125,10 +141,14 @@ impl World {
     pub(super) fn judge_gaps(&mut self) -> Result<(), String> {
         let evidence = &self.backup_state().seen.evidence;
         let causes = evidence.sightings.iter().map(|(gap, index, seen_at)| {
-            let is_unseen = || awaits_new_shard(*gap, index) || evidence.is_undone_growth(*gap, index);
-            let unseen = || is_unseen().then_some("a new shard had no snapshot yet");
+            let unseen = || {
+                (awaits_new_shard(*gap, index) || evidence.is_undone_growth(*gap, index))
+                    .then_some("a new shard had no snapshot yet")
+            };
             let drained = || evidence.cause_in_drained_shard(*gap, index, *seen_at);
-            self.cause_of(*gap, *seen_at).or_else(unseen).or_else(drained).ok_or_else(|| {
+            let returned = || have_slots_returned(*gap, index).then_some("slots left and returned");
+            let cause = self.cause_of(*gap, *seen_at);
+            cause.or_else(unseen).or_else(drained).or_else(returned).ok_or_else(|| {
                 let (from, to) = (gap.from - START_MS, gap.to - START_MS);
                 format!("the archive has a gap from {from} to {to} ms, although the log was kept: {index:?}")
             })
