@@ -193,7 +193,7 @@ impl Server {
         Ok((user / ticks, system / ticks))
     }
 
-    /// Microseconds that its present threads have run: finer than [`Server::cpu_seconds`], but without threads that have ended.
+    /// Microseconds that its threads have run, which is finer than [`Server::cpu_seconds`].
     pub fn run_micros(&self) -> Result<f64> {
         run_micros(self.pid())
     }
@@ -212,10 +212,12 @@ impl Server {
 
 /// [`Server::run_micros`] of any child process.
 pub fn run_micros(pid: u32) -> Result<f64> {
-    thread_micros(pid, |_| true)
+    let time =
+        nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.try_into()?))?.now()?;
+    Ok(Duration::from(time).as_secs_f64() * 1e6)
 }
 
-/// The same for the threads whose directory in /proc `is_counted`.
+/// The same for the present threads whose directory in /proc `is_counted`.
 pub fn thread_micros(pid: u32, is_counted: impl Fn(&Path) -> bool) -> Result<f64> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?;
     let nanos = threads.filter_map(|thread| {

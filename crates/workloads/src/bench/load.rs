@@ -1,6 +1,6 @@
 //! A load generator: many connections, one thread, requests made of templates, replies counted and not kept.
 //!
-//! Cheap enough to keep a server busy on a machine of two cores. It understands RESP2 replies.
+//! Cheap enough to keep a server busy on a machine of two cores. It understands the replies of RESP2 and RESP3.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
@@ -83,14 +83,17 @@ impl Scanner {
                     self.open = self.open.max(1);
                 }
                 (b'$' | b'*', b'-') => self.negative = true,
-                (b'$' | b'*', b'0'..=b'9') => {
+                (b'$' | b'=' | b'*' | b'~' | b'%', b'0'..=b'9') => {
                     self.length = self.length * 10 + usize::from(byte - b'0');
                 }
                 (lead, b'\n') => {
                     self.lead = 0;
                     match lead {
-                        b'$' if !self.negative => self.skip = self.length + 2,
-                        b'*' if !self.negative && self.length > 0 => self.open += self.length - 1,
+                        b'$' | b'=' if !self.negative => self.skip = self.length + 2,
+                        b'*' | b'~' if !self.negative && self.length > 0 => {
+                            self.open += self.length - 1
+                        }
+                        b'%' if self.length > 0 => self.open += 2 * self.length - 1,
                         _ => replies += self.complete(),
                     }
                 }
@@ -110,25 +113,9 @@ impl Scanner {
 impl Load<'_> {
     fn connect(&self) -> Result<(Poll, Vec<Connection>)> {
         let poll = Poll::new()?;
-        let mut connections = Vec::new();
-        for at in 0..self.clients {
-            let stream = std::net::TcpStream::connect(("127.0.0.1", self.port))?;
-            stream.set_nodelay(true)?;
-            stream.set_nonblocking(true)?;
-            let mut stream = TcpStream::from_std(stream);
-            poll.registry().register(
-                &mut stream,
-                Token(at),
-                Interest::READABLE | Interest::WRITABLE,
-            )?;
-            connections.push(Connection {
-                stream,
-                outgoing: Vec::new(),
-                written: 0,
-                awaited: 0,
-                scanner: Scanner::default(),
-            });
-        }
+        let connections = (0..self.clients)
+            .map(|at| Connection::open(self.port, &poll, at))
+            .collect::<Result<_>>()?;
         Ok((poll, connections))
     }
 
@@ -214,7 +201,60 @@ impl Load<'_> {
     }
 }
 
+/// One connection that stays open between its loads.
+pub struct Caller {
+    poll: Poll,
+    connection: Connection,
+    buffer: Vec<u8>,
+}
+
+impl Caller {
+    /// To this port on 127.0.0.1.
+    pub fn connect(port: u16) -> Result<Caller> {
+        let poll = Poll::new()?;
+        Ok(Caller {
+            connection: Connection::open(port, &poll, 0)?,
+            poll,
+            buffer: vec![0; 256 << 10],
+        })
+    }
+
+    /// Sends requests, and waits for so many replies. Returns the number of errors in them.
+    pub fn exchange(&mut self, requests: &[u8], replies: usize) -> Result<u64> {
+        let (connection, mut events, mut errors) =
+            (&mut self.connection, Events::with_capacity(1), 0);
+        requests.clone_into(&mut connection.outgoing);
+        (connection.written, connection.awaited) = (0, replies);
+        while connection.awaited > 0 {
+            connection.write()?;
+            self.poll.poll(&mut events, Some(PATIENCE))?;
+            ensure!(!events.is_empty(), "no reply for a minute, {} missing", connection.awaited);
+            errors += connection.read(&mut self.buffer)?.1;
+        }
+        Ok(errors)
+    }
+}
+
 impl Connection {
+    fn open(port: u16, poll: &Poll, token: usize) -> Result<Connection> {
+        let stream = std::net::TcpStream::connect(("127.0.0.1", port))?;
+        stream.set_nodelay(true)?;
+        stream.set_nonblocking(true)?;
+        let mut stream = TcpStream::from_std(stream);
+        poll.registry().register(
+            &mut stream,
+            Token(token),
+            Interest::READABLE | Interest::WRITABLE,
+        )?;
+        Ok(Connection {
+            stream,
+            outgoing: Vec::new(),
+            written: 0,
+            awaited: 0,
+            scanner: Scanner::default(),
+        })
+    }
+
     fn refill(&mut self, pipeline: usize, unsent: &mut u64, make: &mut dyn FnMut(&mut Vec<u8>)) {
         self.outgoing.clear();
         self.written = 0;
@@ -287,14 +327,8 @@ pub enum Kind {
     Hset,
     /// `ZADD` of one of a thousand members in one of a thousand sorted sets.
     Zadd,
-    /// `RPUSH` to the lists that [`Kind::Lrange`] reads, in turn.
-    Rpush,
-    /// `LRANGE` of the first hundred elements of one of a hundred lists.
-    Lrange,
     /// `SADD` of one of ten thousand members to one of a thousand sets.
     Sadd,
-    /// `SPOP` from one of a thousand sets.
-    Spop,
     /// `ZRANGEBYSCORE` of ten members in one of a thousand sorted sets.
     Zrangebyscore,
     /// `XADD` of two fields to one of a thousand streams.
@@ -319,15 +353,12 @@ impl Kind {
             Kind::Lpush => "LPUSH",
             Kind::Hset => "HSET",
             Kind::Zadd => "ZADD",
-            Kind::Rpush => "RPUSH",
-            Kind::Lrange => "LRANGE 100",
             Kind::Sadd => "SADD",
-            Kind::Spop => "SPOP",
             Kind::Zrangebyscore => "ZRANGEBYSCORE",
             Kind::Xadd => "XADD",
             Kind::Mset => "MSET of 10",
             Kind::Eval => "EVAL of a GET",
-            Kind::Publish => "PUBLISH to 100 subscribers",
+            Kind::Publish => "PUBLISH",
         }
     }
 }
@@ -383,24 +414,10 @@ impl Requests {
                 bulk(out, score.as_bytes());
                 head(out, b"$16\r\nmem:", member);
             }
-            Kind::Rpush => {
-                head(out, b"*3\r\n$5\r\nRPUSH\r\n$16\r\nrng:", self.next % 100);
-                bulk(out, &self.value);
-                self.next += 1;
-            }
-            Kind::Lrange => {
-                let key = self.rng.below(100);
-                head(out, b"*4\r\n$6\r\nLRANGE\r\n$16\r\nrng:", key);
-                out.extend_from_slice(b"$1\r\n0\r\n$2\r\n99\r\n");
-            }
             Kind::Sadd => {
                 let (key, member) = (self.rng.below(1000), self.rng.below(10_000));
                 head(out, b"*3\r\n$4\r\nSADD\r\n$16\r\nset:", key);
                 head(out, b"$16\r\nmem:", member);
-            }
-            Kind::Spop => {
-                let key = self.rng.below(1000);
-                head(out, b"*2\r\n$4\r\nSPOP\r\n$16\r\nset:", key);
             }
             Kind::Zrangebyscore => {
                 let (key, from) = (self.rng.below(1000), self.rng.below(900_000));
@@ -472,7 +489,7 @@ mod tests {
 
     #[test]
     fn arrays_are_one_reply() {
-        let wire = b"*2\r\n$1\r\na\r\n*2\r\n:1\r\n$-1\r\n*0\r\n*-1\r\n*1\r\n*0\r\n:5\r\n";
+        let wire = b"*2\r\n$1\r\na\r\n*2\r\n:1\r\n$-1\r\n*0\r\n*-1\r\n*1\r\n*0\r\n%1\r\n_\r\n~1\r\n=1\r\n\n\r\n";
         for cut in 0..=wire.len() {
             let mut scanner = Scanner::default();
             let (a, b) = (scanner.count(&wire[..cut]), scanner.count(&wire[cut..]));

@@ -8,7 +8,6 @@ mod backup;
 mod big_values;
 mod cache_and_queue;
 mod cluster;
-mod commands;
 mod durability;
 mod durable;
 mod failover;
@@ -28,13 +27,13 @@ mod scrape;
 mod shapes;
 mod stalls;
 mod subscribers;
-mod survey;
 mod sync;
 mod sync_mode;
 mod tasks;
 mod throughput;
 pub mod training;
 mod types;
+mod width;
 
 pub use sync_mode::{TIMEOUT, retry};
 
@@ -50,7 +49,7 @@ use crate::{e2e, paths, recipe};
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, types, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, durable, router, replay, subscribers, pauses, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, width, throughput, types, memory, cache-and-queue, growth, stalls, sync, sync-mode, durable, router, replay, subscribers, pauses, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -101,10 +100,9 @@ type Measurement = fn(&Setting) -> Result<report::Report>;
 /// All measurements.
 const ALL: &[(&str, Measurement)] = &[
     ("peers", peers::run),
+    ("width", width::run),
     ("throughput", throughput::run),
-    ("commands", commands::run),
     ("types", types::run),
-    ("survey", survey::run),
     ("memory", memory::run),
     ("cache-and-queue", cache_and_queue::run),
     ("growth", growth::run),
@@ -155,7 +153,7 @@ pub fn run(options: &Options) -> Result<()> {
     if options.program.is_none() {
         e2e::build_product()?;
     }
-    if ["peers", "cache-and-queue", "sync-mode", "durable"].into_iter().any(is_wanted) {
+    if ["peers", "width", "cache-and-queue", "sync-mode", "durable"].into_iter().any(is_wanted) {
         // While the network is still reachable.
         crate::newer::install()?;
     }
@@ -210,6 +208,7 @@ pub fn run(options: &Options) -> Result<()> {
             matches!(
                 *name,
                 "peers"
+                    | "width"
                     | "types"
                     | "sync-mode"
                     | "durable"

@@ -11,7 +11,7 @@ use stdx::Prng;
 use super::load::{Kind, Load, Requests};
 use super::peers::Certificate;
 use super::sync_mode::{CLIENTS, Up, VALUE_BYTES, retry};
-use super::{mixes, survey};
+use super::{mixes, width};
 use crate::server::{Program, Server, free_port};
 use crate::{paths, run};
 
@@ -69,7 +69,7 @@ fn commands(program: &Program) -> Result<()> {
     send(server.port, &[COMMON, OTHERS].concat())?;
     applications(server.port)?;
     (0..1000).try_for_each(|_| server.client()?.expect_ok(&["PING"]).map(drop))?;
-    survey::rehearse(&server, 400)
+    width::rehearse(server)
 }
 
 fn cache(program: &Program) -> Result<()> {

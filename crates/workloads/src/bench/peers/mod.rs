@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use self::applications::Shape;
+pub use self::node::{AOF, machine_alone, requests};
 pub use self::scenarios::Certificate;
 pub use self::table::{CPU, RATIOS, TIME};
 use self::table::{Series, Table};
@@ -30,12 +31,39 @@ pub const PEERS: [&str; 2] = ["redis-8.8", "valkey-9.1"];
 #[derive(Clone, clap::Args)]
 #[group(id = "peers")]
 pub struct Options {
-    /// Only these parts of `peers`, such as pipeline-16,cache,applications,sync,node.
+    /// Only these parts of `peers`, such as pipeline-16,cache,node, or of `width`: server,machine,group,shard,workers,tls,tools.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// What `peers` compares with: a name or a command line, such as "old/redoubt server".
+    /// Only the loads of `width` whose family or line contains one of these texts.
+    #[arg(long, value_delimiter = ',')]
+    pub(super) loads: Vec<String>,
+    /// What `peers` and `width` compare with: a name or a command line, such as "old/redoubt server".
     #[arg(long, default_values = PEERS)]
     pub(super) peer: Vec<String>,
+}
+
+impl Options {
+    /// Tells which of these parts the user has chosen.
+    pub(super) fn choose(
+        &self,
+        parts: impl Iterator<Item = &'static str>,
+    ) -> Result<impl Fn(&str) -> bool> {
+        let names = Vec::from_iter(parts);
+        for part in &self.only {
+            ensure!(
+                names.contains(&part.as_str()),
+                "there is no part {part:?}; choose from {names:?}"
+            );
+        }
+        Ok(|name: &str| self.only.is_empty() || self.only.iter().any(|only| only == name))
+    }
+
+    /// Ours, and then the peers.
+    pub(super) fn programs(&self, ours: &Program) -> Result<Vec<Program>> {
+        std::iter::once(Ok(ours.clone()))
+            .chain(self.peer.iter().map(|it| Program::named(it)))
+            .collect()
+    }
 }
 
 type Part = fn(&Bench, &mut Table) -> Result<()>;
@@ -132,14 +160,8 @@ impl<'a> Turn<'a> {
 /// The measurement.
 pub fn run(setting: &Setting) -> Result<Report> {
     let options = &setting.peers;
-    let names: Vec<_> = PARTS.iter().map(|(name, ..)| *name).collect();
-    for part in &options.only {
-        ensure!(names.contains(&part.as_str()), "there is no part {part:?}; choose from {names:?}");
-    }
-    let mut programs = vec![setting.ours.clone()];
-    for peer in &options.peer {
-        programs.push(Program::named(peer)?);
-    }
+    let is_chosen = options.choose(PARTS.iter().map(|(name, ..)| *name))?;
+    let programs = options.programs(&setting.ours)?;
     let bench = Bench {
         redis_benchmark: newer::install()?.join("redis-8.8/bin/redis-benchmark"),
         rounds: setting.rounds.unwrap_or(if setting.quick { 1 } else { 5 }).max(1),
@@ -153,7 +175,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
     for (name, heading, part) in
         PARTS.iter().filter(|(name, ..)| bench.is_product || !name.starts_with("node"))
     {
-        if options.only.is_empty() || options.only.iter().any(|only| only == name) {
+        if is_chosen(name) {
             part(&bench, &mut table).context(*name)?;
             let section = table.end_section(heading);
             if let Some(store) = setting.store.as_ref().filter(|_| !section.figures.is_empty()) {

@@ -22,7 +22,7 @@ use crate::paths;
 use crate::server::{Program, Server, free_port};
 
 /// A rewrite would fall into a random turn.
-const AOF: [(&str, &str); 3] =
+pub const AOF: [(&str, &str); 3] =
     [("appendonly", "yes"), ("appendfsync", "everysec"), ("auto-aof-rewrite-percentage", "0")];
 
 /// The first two servers of a group of machines.
@@ -172,13 +172,18 @@ pub fn idle(bench: &Bench, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// `--expect 1` against one server.
-pub fn alone(bench: &Bench, table: &mut Table) -> Result<()> {
+/// A group of one machine.
+pub fn machine_alone() -> Result<Server> {
     let [data, sentinel] = [free_port()?, free_port()?].map(|port| port.to_string());
     let own = [("expect", "1"), ("data-port", &data), ("sentinel-port", &sentinel)];
     let machine = Server::start(&Program::machine(&paths::redoubt_binary()), &[own, AOF].concat())?;
     retry(Duration::from_millis(100), || machine.client()?.expect_ok(&["INCR", "turns"]))?;
-    let mut groups = vec![vec![machine]];
+    Ok(machine)
+}
+
+/// `--expect 1` against one server.
+pub fn alone(bench: &Bench, table: &mut Table) -> Result<()> {
+    let mut groups = vec![vec![machine_alone()?]];
     for peer in &bench.programs[1..] {
         groups.push(vec![Server::start(peer, &AOF)?]);
     }
