@@ -191,6 +191,7 @@ pub struct ScanOptions<'a> {
     pub count: usize,
     /// Glob pattern of what is returned; `None` for everything.
     pub pattern: Option<&'a [u8]>,
+    glob: stdx::Glob<'a>,
     /// SCAN only: name of the type.
     pub of_type: Option<&'a [u8]>,
     /// Fields without their values, or members without their scores.
@@ -204,7 +205,9 @@ impl<'a> ScanOptions<'a> {
         from: usize,
         kind: ScanKind,
     ) -> Result<ScanOptions<'a>, CommandError> {
-        let mut options = ScanOptions { count: 10, pattern: None, of_type: None, no_values: false };
+        let glob = stdx::Glob::new(b"*");
+        let mut options =
+            ScanOptions { count: 10, pattern: None, glob, of_type: None, no_values: false };
         let mut at = from;
         while at < args.len() {
             if let Some(value) = option_value(args, at, "count") {
@@ -216,6 +219,7 @@ impl<'a> ScanOptions<'a> {
                 at += 2;
             } else if let Some(value) = option_value(args, at, "match") {
                 options.pattern = (value != b"*").then_some(value);
+                options.glob = stdx::Glob::new(value);
                 at += 2;
             } else if kind == ScanKind::Keys
                 && let Some(value) = option_value(args, at, "type")
@@ -240,7 +244,7 @@ impl<'a> ScanOptions<'a> {
 
     /// True if the pattern lets `text` through.
     pub fn matches(&self, text: &[u8]) -> bool {
-        self.pattern.is_none_or(|pattern| stdx::glob_match(pattern, text, false))
+        self.pattern.is_none() || self.glob.matches(text)
     }
 }
 

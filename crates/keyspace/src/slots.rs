@@ -115,14 +115,17 @@ fn walk_leaf(
     };
     let mut more = true;
     for (at, &note) in leaf.iter().enumerate() {
+        // The cache misses of later keys overlap with this one's.
+        leaf.get(at + 16).inspect(|note| table.prefetch_bucket(u64::from(**note)));
+        leaf.get(at + 8).inspect(|note| _ = table.prefetch_entry(u64::from(**note)));
         // Keys that share a note are all found by its first.
-        if more && !leaf[..at].contains(&note) {
-            table.scan(u64::from(note), &mut |entry| {
-                let key = entry.key();
-                if more && hash_bytes(key) as u32 == note && belongs(key) {
-                    more = f(entry);
-                }
+        if !leaf[..at].contains(&note) {
+            table.each_with_low_bits(note, |entry| {
+                more = more && (!belongs(entry.key()) || f(entry))
             });
+        }
+        if !more {
+            break;
         }
     }
     more

@@ -374,6 +374,11 @@ impl StripeData {
     pub fn waited_keys(&self, db: usize) -> Vec<Box<[u8]>> {
         self.waiters.keys().filter(|(d, _)| *d == db).map(|(_, key)| key.clone()).collect()
     }
+
+    /// How many keys somebody waits for, in all databases.
+    pub fn waited_key_count(&self) -> usize {
+        self.waiters.len()
+    }
 }
 
 fn is_due(entry: &Entry, now: i64) -> bool {
@@ -504,7 +509,7 @@ impl Keyspace {
     #[inline]
     pub fn stripe_of_hash(&self, hash: u64, key: &[u8]) -> usize {
         match self.by {
-            // The table uses the low bits for its buckets and the highest for its tags.
+            // The table uses the low 32 bits for its buckets and tags.
             StripeBy::Hash => (hash >> 40) as usize & (self.stripes.len() - 1),
             StripeBy::Slot => usize::from(key_hash_slot(key)) & (self.stripes.len() - 1),
         }

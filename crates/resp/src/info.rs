@@ -102,7 +102,12 @@ impl Fields {
 
 impl Display for Fields {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(name, value)| write!(f, "{}:{value}\r\n", shown_name(name)))
+        self.0.iter().try_for_each(|(name, value)| {
+            f.write_str(&shown_name(name))?;
+            f.write_str(":")?;
+            value.fmt(f)?;
+            f.write_str("\r\n")
+        })
     }
 }
 

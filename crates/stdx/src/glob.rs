@@ -50,6 +50,42 @@ pub fn glob_match(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     }
 }
 
+/// A pattern that is matched against many names, as KEYS and SCAN do. Most names fail at the literal text with which it starts or ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Glob<'a> {
+    pattern: &'a [u8],
+    start: &'a [u8],
+    end: &'a [u8],
+    /// Only stars are between the two.
+    is_simple: bool,
+}
+
+impl<'a> Glob<'a> {
+    /// See [`glob_match`] for the syntax.
+    pub fn new(pattern: &'a [u8]) -> Glob<'a> {
+        let is_special = |byte: &u8| b"*?[\\".contains(byte);
+        let (start, rest) =
+            pattern.split_at(pattern.iter().position(is_special).unwrap_or(pattern.len()));
+        let (middle, end) = rest.split_at(rest.iter().rposition(is_special).map_or(0, |at| at + 1));
+        // After a bracket or a backslash, that text may be part of another element.
+        let end = if middle.iter().all(|byte| b"*?".contains(byte)) { end } else { &[] };
+        let is_simple = !middle.is_empty() && middle.iter().all(|byte| *byte == b'*');
+        Glob { pattern, start, end, is_simple }
+    }
+
+    /// As [`glob_match`], except that `*` also matches the empty name.
+    #[inline]
+    pub fn matches(&self, name: &[u8]) -> bool {
+        let Glob { pattern, start, end, is_simple } = *self;
+        // A call of `memcmp` would cost more than these short comparisons.
+        name.len() >= start.len() + end.len()
+            && start.iter().zip(name).all(|(one, other)| one == other)
+            && end.iter().rev().zip(name.iter().rev()).all(|(one, other)| one == other)
+            && ((is_simple && (!name.is_empty() || pattern.len() == 1))
+                || glob_match(pattern, name, false))
+    }
+}
+
 /// Matches one byte against the element at the pattern's head (not a star); returns the element's
 /// length.
 fn match_one(pattern: &[u8], byte: u8, nocase: bool) -> Option<usize> {
@@ -98,6 +134,24 @@ fn match_set(set: &[u8], byte: u8, fold: impl Fn(u8) -> u8) -> (bool, usize) {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_prepared_pattern_matches_the_same_names() {
+        let texts = |letters: &'static [u8], longest: u32| {
+            let base = letters.len();
+            let text = move |len, number: usize| {
+                Vec::from_iter((0..len).map(|at| letters[number / base.pow(at) % base]))
+            };
+            (0..=longest)
+                .flat_map(move |len| (0..base.pow(len)).map(move |number| text(len, number)))
+        };
+        for (pattern, name) in texts(b"ab*?[]\\", 4)
+            .flat_map(|it| texts(b"ab]*", 3).map(move |name| (it.clone(), name)))
+        {
+            let expected = pattern == b"*" || super::glob_match(&pattern, &name, false);
+            assert_eq!(super::Glob::new(&pattern).matches(&name), expected, "{pattern:?} {name:?}");
+        }
+    }
+
     use super::glob_match;
 
     fn check(pattern: &str, text: &str) -> bool {

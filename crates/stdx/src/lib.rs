@@ -22,7 +22,7 @@ mod words;
 
 pub use address::{Address, is_host};
 pub use draft::{Draft, Relieve};
-pub use glob::glob_match;
+pub use glob::{Glob, glob_match};
 pub use num::{
     I64_MAX_LEN, format_f64, format_f64_fixed17, leading_i64, parse_f64, parse_i64, parse_u64,
     push_i64, push_u64,

@@ -208,14 +208,56 @@ pub fn format_f64_fixed17(out: &mut Vec<u8>, value: f64) {
     if value.is_infinite() {
         return out.extend_from_slice(if value < 0.0 { b"-inf" } else { b"inf" });
     }
+    if let Some((whole, fraction)) = split_at_17_places(value) {
+        out.extend((value < 0.0).then_some(b'-'));
+        push_u64(out, whole);
+        // The leading 1 keeps the fraction's zeros, and makes way for the point.
+        let point = out.len();
+        push_u64(out, TEN_TO_17 + fraction);
+        out[point] = b'.';
+        let zeros = out.iter().rev().take_while(|digit| **digit == b'0').count();
+        return out.truncate(out.len() - zeros - usize::from(fraction == 0));
+    }
     let text = format!("{value:.17}");
     let text = text.trim_end_matches('0').trim_end_matches('.');
     out.extend_from_slice(if text == "-0" { b"0" } else { text.as_bytes() });
 }
 
+const TEN_TO_17: u64 = 10_u64.pow(17);
+
+/// The whole part and the first 17 decimal places, rounded half to even. `None` for a magnitude at which 128 bits do not suffice.
+fn split_at_17_places(value: f64) -> Option<(u64, u64)> {
+    const MANTISSA_BITS: u64 = 52;
+    let (bits, one) = (value.abs().to_bits(), 1 << MANTISSA_BITS);
+    let shift = (1023 + MANTISSA_BITS)
+        .checked_sub(bits >> MANTISSA_BITS)
+        .filter(|it| (1..100).contains(it))?;
+    let scaled = u128::from(bits % one + one) * u128::from(TEN_TO_17);
+    let (places, rest, half) = (scaled >> shift, scaled % (1 << shift), 1 << (shift - 1));
+    let rounded = places + u128::from(rest > half || (rest == half && places % 2 == 1));
+    let whole = (bits % one + one).checked_shr(shift as u32).unwrap_or(0);
+    // A double's last bit is worth more than 10^-17 near 1, so rounding never carries into the whole part.
+    Some((whole, (rounded - u128::from(whole) * u128::from(TEN_TO_17)) as u64))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn seventeen_places_are_those_of_the_standard_library() {
+        let mut rng = crate::Prng::new(1);
+        let random = (0..100_000).map(|_| {
+            let mantissa = rng.below(1 << 52) >> rng.below(52) << rng.below(52);
+            f64::from_bits((960 + rng.below(130)) << 52 | mantissa % (1 << 52))
+        });
+        for value in random.chain([1.0, 10.0, 1.0_f64.next_down()]).flat_map(|it| [it, -it]) {
+            let (mut out, text) = (Vec::new(), format!("{value:.17}"));
+            format_f64_fixed17(&mut out, value);
+            let expected = text.trim_end_matches('0').trim_end_matches('.');
+            assert_eq!(out, if expected == "-0" { "0" } else { expected }.as_bytes(), "{value:e}");
+        }
+    }
 
     fn shown(value: f64) -> String {
         let mut out = Vec::new();

@@ -11,7 +11,12 @@ pub fn breaks_line(c: char) -> bool {
 /// Text as a part of one line, which has these separators: they become `_`, as does whatever [`breaks_line`].
 pub fn within_line<'a>(text: &'a str, separators: &[char]) -> Cow<'a, str> {
     let is_reserved = |c| breaks_line(c) || separators.contains(&c);
-    if text.contains(is_reserved) { text.replace(is_reserved, "_").into() } else { text.into() }
+    // Most text has only these bytes, which are no separators.
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    match !is_plain && text.contains(is_reserved) {
+        true => text.replace(is_reserved, "_").into(),
+        false => text.into(),
+    }
 }
 
 /// Text from a peer as one line that is safe for a terminal: control characters are escaped.

@@ -13,7 +13,11 @@
 //! Bytes may come from any client (SET, SETRANGE): nothing here relies on their making sense.
 //! Source: redis 7.0 `hyperloglog.c` (representation); Ertl, arXiv:1702.01284 (estimate).
 
+mod union;
+
 use smallvec::SmallVec;
+
+pub use union::Union;
 
 /// Registers of a HyperLogLog.
 pub const REGISTERS: usize = 1 << INDEX_BITS;
@@ -209,14 +213,6 @@ pub fn dense_raise(hll: &mut [u8], index: usize, value: u8) -> bool {
     true
 }
 
-/// The registers of a dense HyperLogLog in order: three bytes hold four of them.
-fn dense_registers(hll: &[u8]) -> impl Iterator<Item = u8> {
-    hll.get(HEADER..).unwrap_or_default().chunks_exact(3).flat_map(|three| {
-        let bits = u32::from(three[0]) | u32::from(three[1]) << 8 | u32::from(three[2]) << 16;
-        [0, 6, 12, 18].map(|shift| (bits >> shift) as u8 & 63)
-    })
-}
-
 // ---- the sparse representation -----------------------------------------------------------------
 
 /// The runs of a sparse HyperLogLog.
@@ -380,70 +376,13 @@ pub fn raise(
     }
 }
 
-/// Registers of several HyperLogLogs together: the highest value of each.
-pub struct Union(Box<[u8; REGISTERS]>);
-
-impl Default for Union {
-    fn default() -> Union {
-        Union::new()
-    }
-}
-
-impl Union {
-    /// Of none.
-    pub fn new() -> Union {
-        // Goes through a vector so that the registers never stand on the stack.
-        let zeros = vec![0u8; REGISTERS].into_boxed_slice();
-        Union(zeros.try_into().expect("the length is that of the array"))
-    }
-
-    /// Takes one more in.
-    pub fn merge(&mut self, hll: &[u8]) -> Result<(), InvalidHll> {
-        let own = &mut self.0;
-        match encoding(hll) {
-            Some(HllEncoding::Dense) => {
-                for (own, other) in own.iter_mut().zip(dense_registers(hll)) {
-                    *own = (*own).max(other);
-                }
-                Ok(())
-            }
-            Some(HllEncoding::Sparse) => {
-                each_sparse_value(hll, |index, value| own[index] = own[index].max(value))
-            }
-            None => Err(InvalidHll),
-        }
-    }
-
-    /// Raises the registers of one that was taken in to those of the union. `max_sparse`: see [`sparse_raise`].
-    pub fn write_to(&self, hll: &mut Vec<u8>, max_sparse: usize) -> Result<(), InvalidHll> {
-        if encoding(hll) == Some(HllEncoding::Dense) {
-            let fours = self.0.as_chunks::<4>().0;
-            for (three, four) in hll[HEADER..].chunks_exact_mut(3).zip(fours) {
-                let bits = four.iter().rev().fold(0, |bits, &value| bits << 6 | u32::from(value));
-                three.copy_from_slice(&bits.to_le_bytes()[..3]);
-            }
-            return Ok(());
-        }
-        for (index, &value) in self.0.iter().enumerate().filter(|(_, value)| **value > 0) {
-            raise(hll, index, value, max_sparse)?;
-        }
-        Ok(())
-    }
-
-    /// Estimate of the union.
-    pub fn estimate(&self) -> u64 {
-        // Of sparse ones nearly all registers are 0: they are passed over by the word.
-        let words = self.0.as_chunks::<8>().0.iter().filter(|word| **word != [0; 8]);
-        let mut counts = histogram(words.flatten().copied());
-        counts[0] = REGISTERS as u64 - counts[1..].iter().sum::<u64>();
-        estimate_of(&counts)
-    }
-}
-
 /// Estimates how many different elements a HyperLogLog has seen.
 pub fn estimate(hll: &[u8]) -> Result<u64, InvalidHll> {
     match encoding(hll) {
-        Some(HllEncoding::Dense) => Ok(estimate_of(&histogram(dense_registers(hll)))),
+        Some(HllEncoding::Dense) => {
+            let mut union = Union::new();
+            union.merge(hll).map(|()| union.estimate())
+        }
         Some(HllEncoding::Sparse) => {
             let (mut histogram, mut total) = ([0u64; 64], 0);
             for run in runs(hll) {
@@ -455,13 +394,6 @@ pub fn estimate(hll: &[u8]) -> Result<u64, InvalidHll> {
         }
         None => Err(InvalidHll),
     }
-}
-
-/// How many registers have each value.
-fn histogram(registers: impl Iterator<Item = u8>) -> [u64; 64] {
-    let mut counts = [0; 64];
-    registers.for_each(|value| counts[usize::from(value & 63)] += 1);
-    counts
 }
 
 /// The improved raw estimator of Ertl's paper (its algorithm 6).

@@ -12,6 +12,7 @@
 //!   collections and the sorted set's tree are safe code.
 
 mod alloc;
+pub mod bits;
 pub mod bloom;
 pub mod crc64;
 mod defrag;
@@ -58,6 +59,8 @@ pub use stream::{
     ConsumerNo, Dedup, DedupWindow, Pending, Producer, RefPolicy, Stream, StreamConsumer,
     StreamEntry, StreamFields, StreamGroup, StreamId, StreamIter, StreamMeta, TrimTo, UNKNOWN_READ,
 };
-pub use table::{GROW_AT, Prefetch, PrefetchHint, Stretch, Table, TableEntry, TableIter};
+pub use table::{
+    GROW_AT, Prefetch, PrefetchHint, Stretch, Table, TableEntry, TableIter, prefetched,
+};
 pub use value::{BLOOM_TYPE, JSON_TYPE, StrRef, Value, ValueRef};
 pub use zset::{LexBound, LexRange, ScoreRange, ZAdd, Zset, ZsetIter};

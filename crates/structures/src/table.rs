@@ -162,7 +162,8 @@ unsafe impl<E: TableEntry + Sync> Sync for Table<E> {}
 /// The tag of a hash: its top byte, but never 0.
 #[inline]
 fn tag_of(hash: u64) -> u8 {
-    ((hash >> 56) as u8).max(1)
+    // These bits are in the 32 that the index of slots keeps, and only a table of over 2^24 buckets uses any of them otherwise.
+    ((hash >> 24) as u8).max(1)
 }
 
 /// The bucket that `hash` belongs to, of `buckets`, with the table's mask.
@@ -468,6 +469,16 @@ impl<E: TableEntry> Table<E> {
         self.next_cursor(cursor)
     }
 
+    /// Calls `f` on every entry whose hash ends with these bits.
+    #[inline]
+    pub fn each_with_low_bits(&self, low: u32, mut f: impl FnMut(&E)) {
+        if self.buckets > 0 {
+            let visit = |entry: &E| _ = (entry.hash() as u32 == low).then(|| f(entry));
+            // SAFETY: the chain belongs to this table and nobody changes it during the call.
+            unsafe { self.chain(low.into()).for_each_tagged(tag_of(low.into()), visit) };
+        }
+    }
+
     /// As [`Table::scan`], with entries that may be changed or replaced by others with the same
     /// key.
     pub fn scan_mut(&mut self, cursor: u64, f: &mut dyn FnMut(&mut E)) -> u64 {
@@ -692,6 +703,20 @@ impl<E: TableEntry> Drop for Table<E> {
     fn drop(&mut self) {
         self.clear();
     }
+}
+
+/// The same entries, each of which has begun to load a while before its turn. That overlaps the cache misses of a long walk.
+pub fn prefetched<'a, E: TableEntry + 'a>(
+    entries: impl Iterator<Item = &'a E>,
+) -> impl Iterator<Item = &'a E> {
+    const AHEAD: usize = 16;
+    let mut loading = entries.inspect(|entry| prefetch(entry.address())).fuse();
+    let (mut ring, mut at): ([_; AHEAD], _) = (std::array::from_fn(|_| loading.next()), 0);
+    std::iter::from_fn(move || {
+        let entry = std::mem::replace(&mut ring[at % AHEAD], loading.next());
+        at += 1;
+        entry
+    })
 }
 
 /// Walks all entries of a [`Table`].

@@ -162,6 +162,24 @@ impl Zset {
         }
     }
 
+    /// A set of these members, of which there are about `len`. Each insertion into a listpack reads all of it, so a set that is not
+    /// tiny is built in the big form, and packed at the end.
+    pub fn of<'a>(
+        members: impl Iterator<Item = (Elem<'a>, f64)>,
+        len: usize,
+        limits: &Limits,
+    ) -> Zset {
+        let mut zset = Zset::new();
+        if len > 8 {
+            zset.become_big();
+        }
+        for (member, score) in members {
+            member.with(|member| zset.insert(member, score, limits));
+        }
+        zset.compact(limits);
+        zset
+    }
+
     /// Takes over a listpack of members and scores that was read from a file or peer; it takes the
     /// big form if it has more members than allowed.
     ///

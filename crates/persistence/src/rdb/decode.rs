@@ -312,9 +312,15 @@ impl<R: Read> Decoder<'_, R> {
         Ok(())
     }
 
+    /// Reads the number of fields. A large hash starts as a table, because filling a listpack first takes quadratic time.
+    fn empty_hash(&mut self) -> Result<(u64, Hash), RdbError> {
+        let (count, mut hash) = (self.src.length()?, Hash::new());
+        hash.reserve(count.min(RESERVE_MAX) as usize, self.limits());
+        Ok((count, hash))
+    }
+
     fn hash_plain(&mut self) -> Result<Option<Value>, RdbError> {
-        let count = self.src.length()?;
-        let mut hash = Hash::new();
+        let (count, mut hash) = self.empty_hash()?;
         for _ in 0..count {
             self.hash_field(&mut hash)?;
         }
@@ -355,8 +361,7 @@ impl<R: Read> Decoder<'_, R> {
     fn hash_metadata(&mut self) -> Result<Option<Value>, RdbError> {
         let released = self.code == TYPE_HASH_METADATA;
         let base = if released { u64::from_le_bytes(self.src.array()?) } else { 1 };
-        let count = self.src.length()?;
-        let mut hash = Hash::new();
+        let (count, mut hash) = self.empty_hash()?;
         for _ in 0..count {
             let at = self.src.offset();
             let time = match self.src.length()? {
@@ -373,8 +378,7 @@ impl<R: Read> Decoder<'_, R> {
 
     /// The same as Valkey 9 writes it: each field's time stands behind it, -1 for none.
     fn hash_valkey(&mut self) -> Result<Option<Value>, RdbError> {
-        let count = self.src.length()?;
-        let mut hash = Hash::new();
+        let (count, mut hash) = self.empty_hash()?;
         for _ in 0..count {
             self.hash_field(&mut hash)?;
             let at = self.src.offset();

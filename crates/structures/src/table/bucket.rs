@@ -259,6 +259,23 @@ impl<E: TableEntry> Chain<E> {
         }
     }
 
+    /// Calls `f` on the entries with this tag.
+    #[inline]
+    pub(super) unsafe fn for_each_tagged(self, tag: u8, mut f: impl FnMut(&E)) {
+        let mut next = Some(self.first);
+        // SAFETY: as in `find`.
+        unsafe {
+            while let Some(piece) = next {
+                let mut marks = zero_tags(piece.meta() ^ (ONES * u64::from(tag)));
+                while marks != 0 {
+                    f(&*piece.slot(lowest(marks)));
+                    marks &= marks - 1;
+                }
+                next = piece.child();
+            }
+        }
+    }
+
     /// Prefetches the first entry whose tag matches.
     #[inline]
     pub(super) unsafe fn prefetch_match(self, tag: u8) -> Option<*mut E> {

@@ -6,6 +6,7 @@ use crate::family::common::*;
 use crate::{Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use resp::Args;
 use structures::StrRef;
+use structures::bits::{first_other_than, ones};
 
 /// BITCOUNT key [start [end [BYTE|BIT]]]
 pub const BITCOUNT: Command<DataFn> = Command::new(
@@ -83,12 +84,6 @@ fn count_bits(text: StrRef<'_>, first: u64, last: u64) -> u64 {
     count - u64::from(before.count_ones() + behind.count_ones())
 }
 
-fn ones(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks::<8>();
-    let words: u64 = words.iter().map(|&w| u64::from(u64::from_ne_bytes(w).count_ones())).sum();
-    words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
-}
-
 /// BITPOS key bit [start [end [BYTE|BIT]]]
 pub const BITPOS: Command<DataFn> = Command::new(
     CommandSpec::new("bitpos", -3, Group::Bitmap)
@@ -152,12 +147,4 @@ fn find_bit(text: StrRef<'_>, bit: bool, first: u64, last: u64) -> Option<u64> {
         found
     };
     edge(from, first_mask).or_else(between).or_else(|| edge(to, last_mask))
-}
-
-/// Index of the first byte that is not `skip`.
-fn first_other_than(bytes: &[u8], skip: u8) -> Option<usize> {
-    let (words, _) = bytes.as_chunks::<8>();
-    let same = words.iter().take_while(|word| **word == [skip; 8]).count() * 8;
-    let inside = bytes[same..].iter().position(|byte| *byte != skip)?;
-    Some(same + inside)
 }

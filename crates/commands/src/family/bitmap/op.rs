@@ -8,6 +8,7 @@ use crate::{
 };
 use keyspace::{EventClass, SetTtl};
 use resp::Args;
+use structures::bits::combine;
 
 /// BITOP AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE destkey key [key …]
 pub const BITOP: Command<DataFn> = Command::new(
@@ -53,13 +54,12 @@ impl Operation {
     /// Combines bytes of the result with those of another string. Loops of this form are compiled
     /// to operations on whole vectors.
     fn combine(self, result: &mut [u8], other: &[u8]) {
-        let pairs = result.iter_mut().zip(other);
         match self {
-            Operation::And | Operation::AndOr => pairs.for_each(|(own, other)| *own &= other),
-            Operation::Or => pairs.for_each(|(own, other)| *own |= other),
-            Operation::Diff | Operation::Diff1 => pairs.for_each(|(own, other)| *own &= !other),
-            Operation::Xor | Operation::One => pairs.for_each(|(own, other)| *own ^= other),
-            Operation::Not => pairs.for_each(|(own, other)| *own = !other),
+            Operation::And | Operation::AndOr => combine(result, other, |own, other| own & other),
+            Operation::Or => combine(result, other, |own, other| own | other),
+            Operation::Diff | Operation::Diff1 => combine(result, other, |own, other| own & !other),
+            Operation::Xor | Operation::One => combine(result, other, |own, other| own ^ other),
+            Operation::Not => combine(result, other, |_, other| !other),
         }
     }
 }

@@ -135,8 +135,7 @@ fn copy(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     if target == ctx.keys.db && from == to {
         return Err(SAME_OBJECT);
     }
-    let limits = &ctx.env.limits;
-    let twin = ctx.keys.read(from).map(|entry| twin(entry, to, limits, ctx.reply.quota()));
+    let twin = ctx.keys.read(from).map(|entry| twin(entry, to, ctx.reply.quota()));
     let Some(twin) = twin.transpose()? else {
         ctx.reply.integer(0);
         return Ok(Effect::None);

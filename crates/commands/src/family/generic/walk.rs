@@ -11,8 +11,8 @@ use crate::{
 };
 use keyspace::DbStripe;
 use resp::Args;
-use stdx::glob_match;
-use structures::Entry;
+use stdx::Glob;
+use structures::{Entry, prefetched};
 
 const ONE_MOMENT: Flags = Flags::WALKS.union(Flags::ALL_STRIPES);
 
@@ -42,9 +42,10 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let (db, visible, reply) = (ctx.keys.db, visible(ctx, pattern), &mut *ctx.reply);
     let mark = reply.mark();
     let (mut count, mut filter) = (0, ctx.keys.begin_walk());
-    for entry in ctx.keys.held().each().flat_map(|stripe| stripe.db(db).table().iter()) {
-        let matches = pattern == b"*" || glob_match(pattern, entry.key(), false);
-        if matches && visible(entry) && filter.shows(entry) {
+    let glob = Glob::new(pattern);
+    for entry in ctx.keys.held().each().flat_map(|stripe| prefetched(stripe.db(db).table().iter()))
+    {
+        if glob.matches(entry.key()) && visible(entry) && filter.shows(entry) {
             reply.bulk(entry.key());
             count += 1;
         }

@@ -497,13 +497,12 @@ fn store_found(
 ) -> CommandResult {
     let members = found.iter().map(|one| structures::Elem::Bytes(&one.member));
     ctx.reply.quota().take_with(|| members.map(size::in_zset).sum())?;
-    let mut zset = Box::new(Zset::new());
-    for one in found {
+    let scored = found.iter().map(|one| {
         let score = if store_dist { one.distance / unit } else { one.score };
         // A distance that is no number can't be a score.
-        let score = if score.is_nan() { 0.0 } else { score };
-        zset.insert(&one.member, score, &ctx.env.limits);
-    }
+        (structures::Elem::Bytes(&one.member), if score.is_nan() { 0.0 } else { score })
+    });
+    let zset = Box::new(Zset::of(scored, found.len(), &ctx.env.limits));
     let event = if form.by_words() { "geosearchstore" } else { "georadiusstore" };
     let len = zset.len();
     ctx.keys.dirty((len as u64).saturating_sub(1));

@@ -229,10 +229,6 @@ fn zrangestore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn copy(members: ZsetIter<'_>, limits: &Limits) -> Zset {
-    let mut result = Zset::new();
-    result.reserve(members.len(), 0, limits);
-    for (member, score) in members {
-        member.with(|member| result.insert(member, score, limits));
-    }
-    result
+    let len = members.len();
+    Zset::of(members, len, limits)
 }

@@ -148,9 +148,10 @@ impl Walk<'_, '_, '_> {
 
     fn keys(&mut self, slot: u16, pattern: &[u8]) {
         let (database, start, mut count) = (self.database, self.ctx.reply.mark(), 0);
+        let glob = stdx::Glob::new(pattern);
         self.in_slot(slot, |db, filter, reply| {
             db.walk_in(database, slot, &mut |entry| {
-                if stdx::glob_match(pattern, entry.key(), false) && filter.shows(entry) {
+                if glob.matches(entry.key()) && filter.shows(entry) {
                     reply.bulk(entry.key());
                     count += 1;
                 }
