@@ -240,6 +240,32 @@ def test_a_run_without_a_job_library_leaves_no_record(world, bring):
     assert not records(target)
 
 
+@pytest.mark.parametrize("expiry", ["", "EX 9999"])
+def test_a_run_without_a_record_adds_deleted_keys_only_on_request(world, bring, expiry):
+    source, target = world.server(PRODUCT), world.server(PRODUCT)
+    run(source, *(f"SET session:{at} in {expiry}" for at in range(4)))
+    bring(source, target)
+    assert not records(target) and target.cmd("DEL", "session:0") == 1
+    assert '"session:0" is missing' in bring(source, target, status=1) and target.cmd("DBSIZE") == 3
+    bring(source, target, "--add-deleted")
+    assert data(target) == data(source) and not records(target)
+
+
+def test_a_flush_is_undone_once_and_a_deletion_as_often_as_asked(world):
+    server, archive = world.server(PRODUCT), Archive(world)
+    archive.follow(server)
+    run(server, *(f"SET session:{at} in" for at in range(4)), "FLUSHALL")
+    archive.restore(server, "--before-flush")
+    archive.wait_current()
+    when = moment()
+    for _ in range(2):
+        server.cmd("DEL", "session:0")
+        archive.wait_current()
+        assert "--add-deleted" in archive.restore(server, "--before-flush", status=1) and server.cmd("DBSIZE") == 3
+        archive.restore(server, until=when)
+        assert server.cmd("DBSIZE") == 4
+
+
 def test_merges_of_release_0_5_0_are_not_repeated(world):
     """The keys are those that 0.5.0 leaves once it has merged the job "a"."""
     source, target = world.server(PRODUCT), world.server(PRODUCT)

@@ -191,6 +191,9 @@ struct RestoreArgs {
     /// Leave out the old jobs of queues that the target has
     #[arg(long, conflicts_with_all = ["output", "replace", "merge"])]
     no_merge: bool,
+    /// Add missing keys even if the target has had the source's keys, and may have deleted them
+    #[arg(long, conflicts_with_all = ["output", "replace"])]
+    add_deleted: bool,
     /// Also restore the group's shared directives, and the newest users of the archive
     #[arg(long, conflicts_with = "output")]
     with_settings: bool,
@@ -404,6 +407,7 @@ fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {
         },
         mode: if args.no_merge { Mode::Skip } else { Mode::new(args.replace, args.merge) },
         settings: args.with_settings.then_some(users),
+        adds_deleted: args.add_deleted,
         checks_memory: !args.skip_memory_check,
         drops_module_data: args.drop_module_data,
         pins_database_0: args.pin_database_0,

@@ -36,6 +36,9 @@ pub struct CopyArgs {
     #[arg(long, value_name = "END", num_args = 0..=1, require_equals = true, default_missing_value = "auto")]
     #[arg(conflicts_with = "replace")]
     merge: Option<End>,
+    /// Add missing keys even if the target has had the source's keys, and may have deleted them
+    #[arg(long, conflicts_with = "replace")]
+    add_deleted: bool,
     /// Also copy the users and the shared directives. The target's password stays valid
     #[arg(long)]
     with_settings: bool,
@@ -144,6 +147,7 @@ impl CopyArgs {
             mode: Mode::new(self.replace, self.merge),
             read_settings: self.with_settings.then_some(read_settings),
             skips_unsupported: self.skip_unsupported,
+            adds_deleted: self.add_deleted,
             checks_memory: !self.skip_memory_check,
             pins_database_0: self.pin_database_0,
             is_confirmed: self.yes,

@@ -163,6 +163,7 @@ pub fn rebuild(
         origin: origin(format_args!("archive {} {} {time}", index.id, index.number())),
         is_live: false,
         is_own_past: is_own && !is_flush && source.scope.is_none(),
+        leaves_traces: !is_own || flush.is_some(),
         undoes_last_flush: is_own && matches!(moment, Moment::BeforeFlush(None | Some(1))),
     })
 }

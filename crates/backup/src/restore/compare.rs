@@ -6,7 +6,7 @@ use structures::{Entry, Hash, ValueRef};
 
 use super::naming::Place;
 use super::plan::show_key;
-use super::reader::{Clock, Stored};
+use super::reader::{Clock, SLACK_MS, Stored};
 use super::state::Item;
 
 const SHOWN_MAX: usize = 10;
@@ -20,6 +20,11 @@ pub struct Clocks {
 }
 
 impl Clocks {
+    /// A restore writes expiry times as they are, so only reading them back is inexact.
+    pub fn of_restore(target: Clock) -> Clocks {
+        Clocks { source: target, target, slack_ms: SLACK_MS }
+    }
+
     /// For a reply that has just arrived.
     pub fn horizon(self) -> Horizon {
         let (now, slack_ms) = (self.target.now(), self.slack_ms);

@@ -25,6 +25,7 @@ pub struct Copy {
     /// Given if the users and settings come along.
     pub read_settings: Option<ReadSettings>,
     pub skips_unsupported: bool,
+    pub adds_deleted: bool,
     pub checks_memory: bool,
     pub pins_database_0: bool,
     pub is_confirmed: bool,
@@ -51,6 +52,7 @@ impl Copy {
             mode: self.mode,
             settings: self.read_settings.map(|_| Users::OfTheMoment),
             drops_module_data: false,
+            adds_deleted: self.adds_deleted,
             checks_memory: self.checks_memory,
             pins_database_0: self.pins_database_0,
             is_confirmed: self.is_confirmed,

@@ -8,7 +8,7 @@ use super::Mode;
 use super::compare::Clocks;
 use super::digest::{self, Digest, Digests};
 use super::pipeline::Pipeline;
-use super::reader::{Clock, Reader, Stored};
+use super::reader::{Reader, Stored};
 use super::state::{Item, State};
 
 /// Why the source's value does not arrive in full.
@@ -30,6 +30,8 @@ pub struct Finding {
     /// By position, the elements to add. Empty if there are none.
     pub wanted: Vec<bool>,
     pub conflict: Option<Conflict>,
+    /// The target's key was compared, and has the source's value or all of its elements.
+    pub is_equal: bool,
     /// What can be recorded without any write.
     pub notes: Vec<Digest>,
 }
@@ -47,8 +49,9 @@ pub struct Examiner<'a> {
     pub mode: Mode,
     /// Jobs go into a queue that the target has, also without `--merge`. That queue has appeared since the user saw the plan.
     pub merges_jobs: bool,
-    /// Only a copy compares the values that it leaves alone.
-    pub clocks: Option<Clocks>,
+    /// A restore compares the values that it leaves alone only to find [traces](super::traces). A copy always does.
+    pub seeks_traces: bool,
+    pub clocks: Clocks,
 }
 
 impl Examiner<'_> {
@@ -58,7 +61,7 @@ impl Examiner<'_> {
         let mut open = Vec::new();
         for (at, (item, is_present)) in items.iter().enumerate() {
             let (role, whole) = (self.state.role(item), digest::of_key(item.id(), item.entry));
-            let is_compared = self.clocks.is_some() || role == Role::NumberedJob;
+            let is_compared = self.state.is_live || self.seeks_traces || role == Role::NumberedJob;
             if self.record.has(whole) {
                 continue;
             } else if matches!(role, Role::Transient | Role::Counter) {
@@ -73,7 +76,7 @@ impl Examiner<'_> {
         }
         let Some((first, _)) = items.first() else { return Ok(findings) };
         let keys = Vec::from_iter(open.iter().map(|(at, ..)| &*items[*at].0.key));
-        let mut reader = Reader::new(self.clocks.map_or_else(Clock::local, |it| it.target));
+        let mut reader = Reader::new(self.clocks.target);
         reader.fetch(pipeline, first.db, &keys, &mut |number, dumped| {
             let ((at, role, whole), key) = (open[number], keys[number]);
             findings[at] = match dumped.decode(key)? {
@@ -134,7 +137,7 @@ impl Examiner<'_> {
                 .into();
         } else if count == 0
             && !is_merge
-            && self.clocks.is_some()
+            && self.state.is_live
             && !self.record.has(Digest::itemised(whole.id))
         {
             // A plain copy promises equal keys.
@@ -149,15 +152,13 @@ impl Examiner<'_> {
 
     /// For a key that stays as it is. Elements that a later merge could add are not recorded.
     fn leave(&self, item: &Item<'_>, role: Role, whole: Digest, found: Option<Entry>) -> Finding {
-        let is_equal = self
-            .clocks
-            .zip(found)
-            .is_some_and(|(it, found)| it.horizon().is_equal(item.entry, found));
-        let differs = self.clocks.is_some() && !is_equal;
+        let is_equal = found.is_some_and(|it| self.clocks.horizon().is_equal(item.entry, it));
+        let differs = self.state.is_live && !is_equal;
         let note = if differs { Digest::differing(whole.id) } else { whole };
         Finding {
             wanted: Vec::new(),
             conflict: differs.then_some(Conflict::Differs),
+            is_equal,
             notes: Vec::from_iter(
                 (is_equal || !is_mergeable(item.entry.value(), role)).then_some(note),
             ),
@@ -173,7 +174,8 @@ impl Examiner<'_> {
         if has_equal && !ours.iter().all(|it| theirs.has(*it)) {
             theirs = Digests::default();
         }
-        let mut finding = Finding::default();
+        let is_equal = found.is_some() && ours.iter().all(|it| theirs.has(*it));
+        let mut finding = Finding { is_equal, ..Finding::default() };
         for digest in ours {
             let is_known = self.record.has_id(digest.id) || theirs.has_id(digest.id);
             finding.wanted.push(!is_known);

@@ -145,6 +145,7 @@ impl Live {
             origin: origin(format_args!("copy")),
             is_live: true,
             is_own_past: false,
+            leaves_traces: true,
             undoes_last_flush: false,
         })
     }

@@ -103,6 +103,8 @@ impl Files {
             origin,
             is_live: false,
             is_own_past: false,
+            // An AOF with timestamps serves to undo deletions, as a group's own archive does.
+            leaves_traces: flush.is_some() || replay.first_time.is_none(),
             undoes_last_flush: false,
             shards,
             holders,

@@ -47,10 +47,12 @@ use crate::dataset::Build;
 use crate::report::say;
 use crate::servers::Servers;
 use crate::settings::Settings;
+use compare::Clocks;
 use copy::Check;
 use naming::Naming;
 use pipeline::{Interruption, Pipeline};
 use plan::{OTHER_DATABASE, Plan, Terms};
+use reader::Clock;
 use room::Room;
 use state::State;
 use target::Target;
@@ -91,6 +93,7 @@ pub struct Restore {
     pub mode: Mode,
     /// Given if the users and directives are restored too.
     pub settings: Option<Users>,
+    pub adds_deleted: bool,
     pub checks_memory: bool,
     pub drops_module_data: bool,
     pub pins_database_0: bool,
@@ -286,11 +289,15 @@ impl Restore {
             true => number(b"maxmemory").map_or(Room::Configured, Room::Restored),
             false => Room::Unchecked,
         };
-        let clocks =
-            if let Source::Server(live) = &self.source { Some(live.clocks()) } else { None };
-        let now =
-            clocks.map_or(crate::time::now().max(state.time.unwrap_or(0)), |it| it.target.now());
-        let terms = Terms { mode: self.mode, now, room, clocks, is_resumed: false };
+        let (clocks, now) = match &self.source {
+            Source::Server(live) => (live.clocks(), live.clocks().target.now()),
+            _ => (
+                Clocks::of_restore(persist(servers, "target", Clock::of)?),
+                crate::time::now().max(state.time.unwrap_or(0)),
+            ),
+        };
+        let (mode, adds_deleted) = (self.mode, self.adds_deleted);
+        let terms = Terms { mode, now, room, clocks, adds_deleted, is_resumed: false };
         let plan = persist(servers, "target", |pipeline| {
             let plan = Plan::make(pipeline, state, target, terms)?;
             let masters = pipeline.lanes.iter().map(|lane| lane.master.address.to_string());

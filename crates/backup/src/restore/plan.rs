@@ -98,8 +98,9 @@ pub struct Terms {
     /// Keys that expire before this are left out.
     pub now: i64,
     pub room: Room,
-    /// Those of a copy.
-    pub clocks: Option<Clocks>,
+    pub clocks: Clocks,
+    /// Missing keys are written even if the target shows [traces](super::traces) of an earlier run.
+    pub adds_deleted: bool,
     /// It replaces a plan that the user has accepted, and that a failover has interrupted.
     pub is_resumed: bool,
 }
@@ -151,9 +152,8 @@ impl<'a> Plan<'a> {
         if has_known {
             plan.add_known(pipeline, state, target, &mut loads, &mut traces)?;
         }
-        if !terms.is_resumed {
-            traces.check(pipeline, state, &plan.record.digests, &mut plan.notes)?;
-        }
+        let refuses = !terms.is_resumed && !terms.adds_deleted;
+        traces.check(pipeline, state, (&plan.record.digests, &mut plan.notes), refuses)?;
         plan.steps.sort_by_key(|step| (step.stage, step.item.db));
         plan.missing = loads.iter().map(|load| load.missing.0).sum();
         plan.check(pipeline, state, &mut loads)?;
@@ -220,7 +220,7 @@ impl<'a> Plan<'a> {
                 self.steps.extend((step.role == Role::Counter).then_some(step));
                 continue;
             }
-            if state.is_live && step.role == Role::Other {
+            if step.role == Role::Other && state.is_traced(&step.item) {
                 traces.add(&step.item, false);
             }
             let load = &mut loads[pipeline.lane_of(&step.item.key)?];
@@ -235,7 +235,9 @@ impl<'a> Plan<'a> {
             () if is_merge || self.record.is_kept || (has_jobs && has_library) => {
                 Some(Lifetime::Kept)
             }
-            () => (has_jobs || state.is_live).then_some(Lifetime::Temporary),
+            () => {
+                (has_jobs || state.is_live || traces.has_missing()).then_some(Lifetime::Temporary)
+            }
         };
         self.recorder = Recorder::new(&self.record, lifetime, is_merge);
         Ok(has_known)
@@ -251,6 +253,7 @@ impl<'a> Plan<'a> {
         traces: &mut Traces<'a>,
     ) -> Result<()> {
         let (mut refilled, mut displaced) = (Keys::default(), Keys::default());
+        let seeks_traces = traces.has_missing();
         for db in state.databases() {
             let mut items = state.items_in(db);
             loop {
@@ -261,7 +264,8 @@ impl<'a> Plan<'a> {
                 if page.is_empty() {
                     break;
                 }
-                let findings = self.examiner(state, self.terms.is_resumed).all(pipeline, &page)?;
+                let examiner = self.examiner(state, self.terms.is_resumed);
+                let findings = Examiner { seeks_traces, ..examiner }.all(pipeline, &page)?;
                 for ((item, is_present), mut finding) in page.into_iter().zip(findings) {
                     let notes = std::mem::take(&mut finding.notes);
                     if self.recorder.lifetime.is_some() {
@@ -277,8 +281,8 @@ impl<'a> Plan<'a> {
                     }
                     if finding.wanted.is_empty() {
                         self.deleted += u64::from(!is_present);
-                        let is_equal = state.is_live && is_present && finding.conflict.is_none();
-                        if is_equal && !self.record.knows(&item) && state.role(&item) == Role::Other
+                        let is_trace = finding.is_equal && state.is_traced(&item);
+                        if is_trace && !self.record.knows(&item) && state.role(&item) == Role::Other
                         {
                             traces.add(&item, true);
                         }
@@ -349,7 +353,14 @@ impl<'a> Plan<'a> {
 
     pub fn examiner<'b>(&'b self, state: &'b State, merges_jobs: bool) -> Examiner<'b> {
         let Terms { mode, clocks, .. } = self.terms;
-        Examiner { state, record: &self.record.digests, mode, merges_jobs, clocks }
+        Examiner {
+            state,
+            record: &self.record.digests,
+            mode,
+            merges_jobs,
+            seeks_traces: false,
+            clocks,
+        }
     }
 
     pub fn replaces(&self) -> bool {

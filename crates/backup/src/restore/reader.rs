@@ -15,7 +15,7 @@ use super::plan::show_key;
 const ROUND_BYTES: usize = 4 << 20;
 const ROUND_KEYS_MAX: usize = 2000;
 /// Two readings of one expiry time differ by less than this, plus their round trips.
-const SLACK_MS: i64 = 1000;
+pub const SLACK_MS: i64 = 1000;
 
 /// A server's clock, which this machine's own need not agree with.
 #[derive(Clone, Copy)]
@@ -30,11 +30,6 @@ impl Clock {
         // Redis tells its time since 6.2.
         let base_ms = info.int("server_time_usec").map_or_else(crate::time::now, |us| us / 1000);
         Ok(Clock { base_ms, read_at: Instant::now() })
-    }
-
-    /// This machine's.
-    pub fn local() -> Clock {
-        Clock { base_ms: crate::time::now(), read_at: Instant::now() }
     }
 
     pub fn now(self) -> i64 {

@@ -7,7 +7,7 @@ use keyspace::{Database, DbStripe};
 use queues::Role;
 use stdx::{glob_match, key_hash_slot};
 use structures::hash::hash_bytes;
-use structures::{Entry, ValueRef};
+use structures::{Entry, ValueRef, prefetched};
 
 use super::naming::{Companion, Naming, Place};
 use crate::archive::{Ranges, has_slot};
@@ -54,6 +54,8 @@ pub struct Rebuilt {
     pub is_live: bool,
     /// The moment is one of the target's own, and no flush or lost shard has followed it. A set then lacks only what was removed.
     pub is_own_past: bool,
+    /// The target has the source's keys only if an earlier run has brought them. See [`super::traces`].
+    pub leaves_traces: bool,
     /// The moment is that before the target's own last flush.
     pub undoes_last_flush: bool,
 }
@@ -92,6 +94,7 @@ pub struct State {
     pub origin: u64,
     pub is_live: bool,
     pub is_own_past: bool,
+    leaves_traces: bool,
     /// Without libraries if there is a filter.
     pub extras: Extras,
     /// The number of keys in each place of the source, whatever the filter.
@@ -104,6 +107,11 @@ pub struct State {
 }
 
 impl State {
+    /// Whether the target can have this key, with the source's value, only from an earlier run.
+    pub fn is_traced(&self, item: &Item<'_>) -> bool {
+        self.leaves_traces && self.flushed_db.is_none_or(|db| db as usize == item.source.number())
+    }
+
     pub fn new(rebuilt: Rebuilt, filter: Filter, target: Option<Naming>) -> State {
         let (mut shards, mut extras) = (Vec::new(), Extras::default());
         for (tables, own) in rebuilt.shards.into_iter().map(Dataset::into_parts) {
@@ -151,6 +159,7 @@ impl State {
             origin,
             is_live,
             is_own_past,
+            leaves_traces: rebuilt.leaves_traces,
             extras,
             sizes,
             is_cluster,
@@ -294,16 +303,6 @@ impl State {
             })
         })
     }
-}
-
-/// A table's entries lie scattered in memory. Reading several at once lets their cache misses overlap.
-fn prefetched<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> impl Iterator<Item = &'a Entry> {
-    let batches = std::iter::from_fn(move || {
-        let batch: [_; 32] = std::array::from_fn(|_| entries.next());
-        std::hint::black_box(batch.iter().flatten().filter(|entry| entry.is_str()).count());
-        batch[0].map(|_| batch)
-    });
-    batches.flatten().flatten()
 }
 
 pub fn is_alive(entry: &Entry, time: i64) -> bool {

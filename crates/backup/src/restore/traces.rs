@@ -1,6 +1,6 @@
-//! Keeps a repeated copy from undoing the application's deletions if the target has no [record](super::record) of the earlier one.
+//! Keeps a repeated run from undoing the application's deletions if the target has no [record](super::record) of the earlier one.
 //!
-//! A complete copy without jobs makes the target equal to the source, so its only trace is its keys. An unrecorded key with the
+//! A complete run without jobs makes the target equal to the source, so its only trace is its keys. An unrecorded key with the
 //! source's value and expiry time is such a trace, and so are as many equal keys as missing ones.
 
 use std::collections::BTreeMap;
@@ -44,14 +44,18 @@ impl<'a> Traces<'a> {
         }
     }
 
-    /// Fails at a trace beside missing keys. A run marks the record before its first write, because the last keys of an interrupted
+    pub fn has_missing(&self) -> bool {
+        self.0.values().any(|it| it.missing.count > 0)
+    }
+
+    /// If it `refuses`, fails at a trace beside missing keys. A run marks the record before its first write, because the last keys of an interrupted
     /// run are unrecorded too.
     pub fn check(
         &self,
         pipeline: &Pipeline,
         state: &State,
-        record: &Digests,
-        notes: &mut Notes,
+        (record, notes): (&Digests, &mut Notes),
+        refuses: bool,
     ) -> Result<()> {
         let selection = [b"\0match ", state.filter.pattern.as_deref().unwrap_or(b"*")].concat();
         for (place, Database { any, equal, has_equal_ttl, missing }) in &self.0 {
@@ -60,9 +64,9 @@ impl<'a> Traces<'a> {
                 continue;
             }
             ensure!(
-                missing.count == 0 || (*equal < missing.count && !has_equal_ttl),
-                "the target has {} of the source already, as after an earlier copy. It lacks {}, which the application may have deleted since:\n{missing}\n\
-                 --match copies the ones that you want. If the target is not in use yet, --replace makes it equal to the source.",
+                !refuses || missing.count == 0 || (*equal < missing.count && !has_equal_ttl),
+                "the target has {} of the source already, as after an earlier run. It lacks {}, which the application may have deleted since:\n{missing}\n\
+                 --add-deleted adds them, and --match chooses among them. If the target is not in use yet, --replace makes it equal to the source.",
                 plural(*equal, "key"),
                 missing.count,
             );
