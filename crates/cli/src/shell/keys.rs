@@ -69,9 +69,7 @@ pub fn list(options: &Options, standard: bool) -> Result<(), Failure> {
 
 /// Replies of as many commands as `commands` holds, sent at once.
 fn ask_all(tool: &mut Tool, commands: &[Vec<&[u8]>]) -> Result<Vec<Answer>, Failure> {
-    for words in commands {
-        tool.send(words)?;
-    }
+    tool.send_all(commands)?;
     commands.iter().map(|_| tool.receive()).collect()
 }
 

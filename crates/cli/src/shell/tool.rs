@@ -81,8 +81,14 @@ impl Tool {
 
     /// Sends one command without waiting.
     pub fn send(&mut self, words: &[&[u8]]) -> Result<(), Failure> {
-        let words: Vec<Vec<u8>> = words.iter().map(|word| word.to_vec()).collect();
-        Ok(self.link.send(&words)?)
+        self.send_all(&[words])
+    }
+
+    /// Sends several commands in one write.
+    pub fn send_all<'a>(&mut self, commands: &[impl AsRef<[&'a [u8]]>]) -> Result<(), Failure> {
+        let mut bytes = Vec::new();
+        commands.iter().for_each(|words| resp::encode_command(&mut bytes, words.as_ref()));
+        Ok(self.link.send_bytes(&bytes)?)
     }
 
     /// The next reply; messages that come first are dropped.
@@ -118,7 +124,9 @@ pub fn scan(
     options: &Options,
     cursor: &[u8],
 ) -> Result<(Vec<u8>, Vec<Vec<u8>>), Failure> {
-    let count = options.count.map(|count| count.to_string());
+    // Larger pages save round trips. With `-i`, the pause for each page is what limits the load, so pages keep the server's size.
+    let count = options.count.or((options.interval == 0.0).then_some(100));
+    let count = count.map(|count| count.to_string());
     let mut words: Vec<&[u8]> = vec![b"SCAN", cursor];
     if let Some(pattern) = &options.pattern {
         words.extend([&b"MATCH"[..], pattern]);
