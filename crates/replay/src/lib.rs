@@ -17,6 +17,7 @@ mod grant;
 mod host;
 mod messages;
 mod numbering;
+mod quotes;
 mod record;
 mod routers;
 mod scripts;
@@ -32,7 +33,8 @@ mod write;
 
 pub use host::{Client, Dismissal, Host};
 pub use messages::{Message, Place, Start, encode_event, wrap};
-pub use numbering::{Ending, Numbering, Slip, escape_script_error, is_refusal};
+pub use numbering::{Ending, Numbering, Slip, WOULD_BLOCK, escape_script_error, is_refusal};
+pub use quotes::{QUOTED_BYTES_MIN, Quote, template_in};
 pub use routers::{Predecessor, Roster, Routers, UNNAMED, WAIT_MS};
 pub use scripts::{SCRIPTS_AUX, ScriptChange};
 pub use sessions::Resumed;
@@ -340,6 +342,7 @@ pub fn fuzz(data: &[u8]) {
     routers::fuzz(data);
     scripts::fuzz(data);
     stream::fuzz(data);
+    quotes::fuzz(data);
     watch::fuzz(data);
     let mut table = Table::default();
     for payload in data.split(|byte| *byte == b';') {

@@ -11,6 +11,8 @@ use crate::{Host, Replay};
 /// Routers compare these whole texts, to tell them from a script's own errors.
 pub(crate) const NO_SESSION: &str = "NOSESSION The session is unknown or has been resumed.";
 const HALTED: &str = "NOTRUN An earlier command was refused.";
+/// The reply to a command that a router has only tried.
+pub const WOULD_BLOCK: &str = "NOTRUN The command would block.";
 const UNANSWERED: &str = "NOTRUN Earlier replies are too large to keep.";
 
 /// The most bytes of replies that a connection carries outside MULTI.
@@ -66,6 +68,8 @@ pub struct Numbering {
     refused: u64,
     /// The refusal that began this halt.
     first_refused: u64,
+    /// That refusal was [`WOULD_BLOCK`]. A blocked client would run nothing, so the halt covers every command.
+    halts_all: bool,
     /// The current command's reply is stored.
     is_stored: bool,
     /// The end and size of the stored replies that the router has not acknowledged.
@@ -106,6 +110,7 @@ impl Numbering {
             dropped: 0,
             refused: 0,
             first_refused: 0,
+            halts_all: false,
             is_stored: false,
             stored,
             pass: None,
@@ -142,6 +147,12 @@ impl Numbering {
         (self.refused > self.answered).then_some(HALTED)
     }
 
+    /// The error for any command, while it would overtake one that has to block.
+    #[inline]
+    pub fn refusal_of_all(&self) -> Option<&'static str> {
+        self.refusal().filter(|_| self.halts_all)
+    }
+
     /// The current command's slip, unless a write has to wait until the router has the earlier replies.
     #[inline]
     pub(crate) fn slip_for_write(&self) -> Result<Slip, &'static str> {
@@ -170,8 +181,10 @@ impl Numbering {
             return self.carried.restart(number + 1);
         }
         if is_refusal(reply) {
-            self.first_refused =
-                if self.refused > self.answered { self.first_refused } else { number };
+            if self.refused <= self.answered {
+                self.first_refused = number;
+                self.halts_all = reply[1..].starts_with(WOULD_BLOCK.as_bytes());
+            }
             self.refused = number;
         }
         // A transaction is one request, which the router could not send in smaller parts.

@@ -74,7 +74,7 @@ impl<'a> Strings<'a> {
 /// Numbers stay far enough below the maximum that counting on never overflows.
 const NUMBER_BYTES_MAX: usize = 9;
 
-fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for at in 0..NUMBER_BYTES_MAX {
         let byte = *bytes.split_off_first()?;
@@ -86,7 +86,7 @@ fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-fn push_number(out: &mut Vec<u8>, mut number: u64) {
+pub(crate) fn push_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;

@@ -13,6 +13,8 @@ pub const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
 enum Arrival {
     Record,
+    /// A record that a [template](crate::quotes) has stood for. It replaces the next one.
+    Filled(Vec<u8>),
     Message,
     /// Bytes that a restarted master sends in place of records and messages that its AOF does not hold.
     Filler,
@@ -44,7 +46,16 @@ impl Arrivals {
     /// Takes a record that [`record_ahead`] has found.
     #[inline]
     pub fn note_record(&mut self, place: Range<usize>) {
-        self.0.push((Arrival::Record, place));
+        match self.0.last_mut() {
+            Some((Arrival::Filled(_), replaced)) if Range::is_empty(replaced) => *replaced = place,
+            _ => self.0.push((Arrival::Record, place)),
+        }
+    }
+
+    /// Takes a template, before the write that follows it has run. `read` appends the string that a database has under a key.
+    pub fn note_template(&mut self, template: &[u8], read: impl FnMut(usize, &[u8], &mut Vec<u8>)) {
+        let record = crate::quotes::fill(template, read);
+        self.0.extend(record.map(|record| (Arrival::Filled(record), 0..0)));
     }
 
     /// Takes bytes that stand in for lost records.
@@ -85,6 +96,7 @@ impl Replay {
         for (arrival, place) in &arrivals.0 {
             match arrival {
                 Arrival::Record => table.apply(&bytes.as_ref()[place.clone()], ring_bytes),
+                Arrival::Filled(record) => table.apply(record, ring_bytes),
                 Arrival::Message => table.ring.push(&bytes.as_ref()[place.clone()], ring_bytes),
                 Arrival::Filler => table.clear(),
             }

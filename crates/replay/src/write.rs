@@ -2,10 +2,12 @@
 
 use crate::grant::{Grant, Pass};
 use crate::numbering::{NO_SESSION, Numbering, Slip};
+use crate::quotes::{self, Quote};
 use crate::record::{self, Record, Strings, push_string};
 use crate::table::{Entry, Table};
 use crate::{Flaw, Host, Replay, part};
 use replication::{AppendRecord, Part, Position};
+use resp::ReplyMark;
 use smallvec::SmallVec;
 
 /// What each session may store although `replay-max-bytes` is reached.
@@ -27,11 +29,33 @@ pub struct PendingReplies {
     first: u64,
     start: usize,
     payload: Vec<u8>,
-    /// The command that carries the payload.
+    /// The command that carries the payload, or with quotes the two that stand for it.
     command: Vec<u8>,
+    /// Where the reply of the running write begins, and what it quotes.
+    reply_start: Option<ReplyMark>,
+    quotes: Vec<Quote>,
 }
 
 impl PendingReplies {
+    /// A numbered write begins with its reply at this mark, or without a mark it has ended.
+    #[inline]
+    pub fn set_reply_start(&mut self, mark: Option<ReplyMark>) {
+        self.reply_start = mark;
+        if mark.is_some() {
+            self.quotes.clear();
+        }
+    }
+
+    /// `None` unless a numbered write is running.
+    pub fn reply_start(&self) -> Option<ReplyMark> {
+        self.reply_start
+    }
+
+    /// Takes a part of the running write's reply, after the earlier parts.
+    pub fn quote(&mut self, quote: Quote) {
+        self.quotes.push(quote);
+    }
+
     /// Whether there is no record.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -41,7 +65,7 @@ impl PendingReplies {
     /// Forgets the record.
     #[inline]
     pub fn clear(&mut self) {
-        if self.slip.take().is_some() && self.command.capacity() > KEPT_BYTES {
+        if self.slip.take().is_some() && self.payload.capacity() > KEPT_BYTES {
             *self = PendingReplies::default();
         }
     }
@@ -53,12 +77,21 @@ impl PendingReplies {
         self.payload.clear();
         Record::Replies { id, answered, first, replies: Strings(&[]) }.encode(&mut self.payload);
         (self.slip, self.first, self.start) = (Some(slip), first, self.payload.len());
-        if let Some((_, carried, own)) = kept {
-            self.payload.extend_from_slice(carried.0);
-            push_string(&mut self.payload, own);
-        }
         self.command.clear();
-        record::carry(&mut self.command, &self.payload);
+        let Some((_, carried, own)) = kept else {
+            self.quotes.clear();
+            return record::carry(&mut self.command, &self.payload);
+        };
+        self.payload.extend_from_slice(carried.0);
+        push_string(&mut self.payload, own);
+        if self.quotes.is_empty() {
+            return record::carry(&mut self.command, &self.payload);
+        }
+        let template =
+            quotes::template(&self.payload, self.payload.len() - own.len(), &self.quotes);
+        record::carry(&mut self.command, &template);
+        let has_run = Record::Replies { id, answered, first: number + 1, replies: Strings(&[]) };
+        record::carry(&mut self.command, &has_run.to_vec());
     }
 
     fn replies(&self) -> Strings<'_> {
@@ -136,7 +169,8 @@ impl Replay {
         }
         let mut parts = SmallVec::<[Part<'_>; 4]>::new();
         if !replies.is_empty() && host.log().wants_stream() && !self.has_flaw(Flaw::NoRecord) {
-            parts.push(part(&replies.command));
+            let count = 1 + u32::from(!replies.quotes.is_empty());
+            parts.push(Part { count, ..part(&replies.command) });
         }
         parts.extend_from_slice(effects);
         let position = match parts.is_empty() {

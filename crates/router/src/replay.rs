@@ -83,6 +83,8 @@ pub enum NotRun {
     /// The node could not have stored an earlier reply with it.
     AfterLargeReply,
     NoSession,
+    /// It was only tried.
+    WouldBlock,
 }
 
 /// The reason in such a refusal, if the reply is one.
@@ -91,6 +93,7 @@ pub fn not_run(reply: &[u8]) -> Option<NotRun> {
     match text.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(text) {
         b"NOTRUN An earlier command was refused." => Some(NotRun::AfterRefusal),
         b"NOTRUN Earlier replies are too large to keep." => Some(NotRun::AfterLargeReply),
+        b"NOTRUN The command would block." => Some(NotRun::WouldBlock),
         b"NOSESSION The session is unknown or has been resumed." => Some(NotRun::NoSession),
         _ => None,
     }

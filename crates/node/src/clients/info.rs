@@ -141,6 +141,7 @@ pub struct ClientInfo {
     pub output_peak: AtomicU64,
     /// Its part of the sum of all connections' memory.
     pub(crate) accounted: AtomicU64,
+    pub(super) counted: super::census::Counted,
     /// Blocked by a command.
     pub blocked: AtomicBool,
     /// CLIENT PAUSE, or something like it, holds its command back.
@@ -247,6 +248,7 @@ impl ClientInfo {
             output_bytes: AtomicU64::new(0),
             output_peak: AtomicU64::new(0),
             accounted: AtomicU64::new(0),
+            counted: Default::default(),
             blocked: AtomicBool::new(false),
             held: AtomicBool::new(false),
             has_quit: AtomicBool::new(false),

@@ -1,5 +1,6 @@
 //! The table of connections, and what other threads may know of each.
 
+pub(crate) mod census;
 pub(crate) mod cleanup;
 pub(crate) mod databases;
 pub(crate) mod ids;
@@ -24,6 +25,7 @@ use stdx::MonoMs;
 pub struct Clients {
     base: Arc<Base>,
     by_id: Mutex<BTreeMap<u64, Arc<ClientInfo>>>,
+    census: Arc<census::Census>,
     next_id: AtomicU64,
     /// By public ID. Lock order: before `by_id`.
     claimed: Mutex<BTreeMap<u64, ids::Claimed>>,
@@ -49,6 +51,7 @@ impl Clients {
         Arc::new(Clients {
             base,
             by_id,
+            census: Arc::default(),
             next_id,
             claimed,
             reservations,
@@ -73,12 +76,16 @@ impl Clients {
     /// Adds a connection.
     pub fn add(&self, info: &Arc<ClientInfo>) {
         lock(&self.by_id).insert(info.id, Arc::clone(info));
+        self.begin_counting(info);
     }
 
     /// Removes a connection.
     pub fn remove(&self, id: u64) {
         let removed = lock(&self.by_id).remove(&id);
-        removed.inspect(|client| self.release_id(client));
+        if let Some(client) = removed {
+            self.end_counting(&client);
+            self.release_id(&client);
+        }
     }
 
     /// One connection.

@@ -20,6 +20,7 @@ impl Monitors {
 
     pub fn set(&self, client: &Arc<ClientInfo>, is_monitor: bool) {
         client.monitor.store(is_monitor, Relaxed);
+        client.recount();
         let mut clients = lock(&self.clients);
         clients.retain(|other| other.id != client.id);
         clients.extend(is_monitor.then(|| Arc::clone(client)));

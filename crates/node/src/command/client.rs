@@ -226,7 +226,11 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         cx.node.ha.role().writes() == role::Writes::Forward && cx.session.info.is_sentinel();
     let mut killed = Vec::new();
     let mut after = After::Done;
-    for client in cx.node.clients.all() {
+    let mut candidates = filter.candidates(cx.node);
+    // Oldest first, and each once.
+    candidates.sort_by_key(|client| client.id);
+    candidates.dedup_by_key(|client| client.id);
+    for client in candidates {
         if client.killed.load(Relaxed) || !filter.matches(&client, own, now) {
             continue;
         }

@@ -31,7 +31,7 @@ const fn spec(name: &'static str, arity: i32, since: &'static str) -> CommandSpe
 pub const COMMAND: Command<NodeFn> = Command::container(
     spec("command", -1, "2.8.13").doc(ALL, "Describes all commands.").tips(ANY_ORDER),
     |cx, _| {
-        rows(cx.reply, cx.node.commands());
+        all_rows(cx);
         Ok(After::Done)
     },
     &[&COUNT, &DOCS, &GETKEYS, &GETKEYSANDFLAGS, &HELP, &INFO, &LIST],
@@ -49,7 +49,7 @@ const INFO: Command<NodeFn> = Command::new(
     spec("command|info", -2, "2.8.13").doc(SOME, "Describes some commands.").tips(ANY_ORDER),
     |cx, args| {
         if args.len() == 2 {
-            rows(cx.reply, cx.node.commands());
+            all_rows(cx);
             return Ok(After::Done);
         }
         cx.reply.array(args.len() - 2);
@@ -62,6 +62,18 @@ const INFO: Command<NodeFn> = Command::new(
         Ok(After::Done)
     },
 );
+
+/// Many libraries ask for all rows on each new connection, and the rows never change.
+fn all_rows(cx: &mut NodeCtx<'_, '_>) {
+    let protocol = cx.reply.protocol();
+    let encode = || {
+        let mut reply = Reply::with_buffer(Vec::new(), protocol);
+        rows(&mut reply, cx.node.commands());
+        reply.into_bytes().into()
+    };
+    let known = &cx.node.reports.command_rows[usize::from(protocol == resp::Protocol::Resp3)];
+    cx.reply.buffer_mut().extend_from_slice(known.get_or_init(encode));
+}
 
 fn rows(reply: &mut Reply, commands: &[CommandRef]) {
     reply.array(commands.len());

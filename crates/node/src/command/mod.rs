@@ -85,12 +85,15 @@ pub(crate) fn subcommand_error(args: &resp::Args<'_>, command: &str) -> commands
 pub(crate) struct Reports {
     key_counts: status::LastSums,
     queue_watch: queue_watch::QueueWatch,
+    /// The reply to COMMAND, in RESP2 and RESP3.
+    command_rows: [std::sync::OnceLock<Box<[u8]>>; 2],
 }
 
 impl Reports {
     pub fn new(is_cluster: bool) -> Reports {
         Reports {
             key_counts: Default::default(),
+            command_rows: Default::default(),
             queue_watch: queue_watch::QueueWatch::new(is_cluster),
         }
     }

@@ -324,6 +324,7 @@ fn feed(cx: &mut NodeCtx<'_, '_>, input: MasterInput<'_>) -> Result {
     let close = cx.node.ha().master_input(cx.worker.now.mono(), input, Some((id, cx.reply)));
     let attached = cx.node.ha.repl().master().is_replica(ConnId(id));
     cx.session.info.replica.store(attached, Ordering::Relaxed);
+    cx.session.info.recount();
     cx.node.open_gate();
     Ok(if close { After::Close } else { After::Done })
 }

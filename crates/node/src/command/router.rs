@@ -97,6 +97,7 @@ impl<'a> Call<'a> {
             {
                 Ok(self.mark(&args.tail(2)))
             }
+            3.. if args.is(1, "try") && !args.is(2, "router") => Ok(self.attempt(&args.tail(2))),
             _ if self.session.must_authenticate(&self.node.access) => {
                 self.session.routed.is_plain |= args.is(1, "plain");
                 Err(CommandError::new("NOAUTH Authentication required."))
@@ -163,7 +164,7 @@ impl<'a> Call<'a> {
     /// `HELLO [connection]` answers the mode, the shard, this connection's name, whether the named one was closed on purpose, the
     /// lineage, and whether the group has flushed its scripts. That last element also shows that the node has MARK, WATCH, ID and INVALIDATE.
     /// A group or shard adds its monotonic clock, which shows that LISTEN takes times, whether the named connection was killed,
-    /// and whether its counts of clients wait for the routers.
+    /// whether its counts of clients wait for the routers, and that it has TRY.
     fn hello(self, earlier: Option<&[u8]>) -> Result {
         let node = self.node;
         let run = run_name(node);
@@ -172,7 +173,7 @@ impl<'a> Call<'a> {
             node.slots.cluster.is_on().then(|| node.slots.drive_cluster(|bus, _| bus.my_shard()));
         let dismissal = earlier.and_then(|id| node.routed.replay.dismissal(node, id));
         let has_clock = node.slots.shard_group.is_on() || !node.slots.cluster.is_on();
-        self.reply.array(6 + 3 * usize::from(has_clock));
+        self.reply.array(6 + 4 * usize::from(has_clock));
         self.reply.text(if node.ha.in_sync().is_on() { "sync" } else { "async" });
         self.reply.text(shard.as_ref().map_or("", |shard| shard.as_str()));
         self.reply.text(&format!("{run}{}", self.session.id()));
@@ -183,6 +184,7 @@ impl<'a> Call<'a> {
             self.reply.integer(self.worker.now.mono().0 as i64);
             self.reply.integer((dismissal == Some(replay::Dismissal::Killed)).into());
             self.reply.integer(node.ha.in_sync().is_on().into());
+            self.reply.integer(1);
         }
         Ok(Next::Continue)
     }
@@ -237,6 +239,14 @@ impl<'a> Call<'a> {
         self.session.routed.wants_marks = true;
         let next = self.node.handle(self.worker, self.session, watch, self.reply);
         self.session.routed.wants_marks = false;
+        next
+    }
+
+    /// `TRY command...` is the client's blocking command. It is refused if it would block.
+    fn attempt(self, command: &Args<'_>) -> Next {
+        self.session.routed.is_tried = true;
+        let next = self.node.handle(self.worker, self.session, command, self.reply);
+        self.session.routed.is_tried = false;
         next
     }
 

@@ -13,11 +13,11 @@ pub(crate) use keysizes::keysizes;
 pub(crate) use memory::{MemoryReport, difference, ratio};
 pub(crate) use walk::{KeyspaceWalk, LastSums};
 
+use crate::clients::census::Category;
 use crate::command::REDIS_VERSION;
-use crate::{AofState, ClientInfo, ClientKind, Node, Now};
+use crate::{AofState, ClientInfo, Node, Now};
 use keyspace::StripeMask;
 use resp::info::{Fields, Value};
-use std::sync::atomic::Ordering::Relaxed;
 use stdx::Prng;
 
 /// The node's state.
@@ -178,24 +178,21 @@ fn listeners(out: &mut Fields, config: &config::Config) {
 }
 
 fn clients(src: &Source<'_>, out: &mut Fields) {
-    let all = src.node.clients.all();
-    let is = |kind| all.iter().filter(|client| client.kind() == kind).count() as u64;
-    let largest = |bytes: fn(&crate::ClientInfo) -> u64| {
-        all.iter().map(|client| bytes(client)).max().unwrap_or(0)
-    };
-    let watching = all.iter().filter(|client| client.watching.load(Relaxed) > 0).count() as u64;
-    let held = all.iter().filter(|client| client.held.load(Relaxed)).count() as u64;
+    let (clients, buffers) = (&src.node.clients, src.node.clients.buffers(src.now.mono()));
     let config = src.config;
     let fields = [
-        ("connected_clients", all.len() as u64 - is(ClientKind::Replica)),
+        (
+            "connected_clients",
+            (clients.len() as u64).saturating_sub(clients.count(Category::Replica)),
+        ),
         ("cluster_connections", src.node.slots.cluster.connections()),
         ("maxclients", u64::from(config.maxclients)),
-        ("client_recent_max_input_buffer", largest(|client| client.qbuf.load(Relaxed))),
-        ("client_recent_max_output_buffer", largest(|client| client.omem.load(Relaxed))),
-        ("blocked_clients", src.node.blocking.len() as u64 + held),
+        ("client_recent_max_input_buffer", buffers.largest_input),
+        ("client_recent_max_output_buffer", buffers.largest_output),
+        ("blocked_clients", src.node.blocking.len() as u64 + clients.count(Category::Held)),
         ("tracking_clients", src.node.messages.tracking.counts().clients as u64),
-        ("pubsub_clients", is(ClientKind::Pubsub)),
-        ("watching_clients", watching),
+        ("pubsub_clients", clients.count(Category::Pubsub)),
+        ("watching_clients", clients.count(Category::Watching)),
         ("clients_in_timeout_table", src.node.blocking.timed() as u64),
         ("total_watched_keys", src.walk.watched_keys as u64),
         ("total_blocking_keys", src.walk.waited_keys as u64),

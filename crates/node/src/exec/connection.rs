@@ -123,7 +123,7 @@ impl Session {
 
     /// Changes the state and shows it to CLIENT LIST. Returns the previous one.
     pub(crate) fn enter(&mut self, state: State) -> State {
-        self.info.held.store(matches!(state, State::Held(..)), Relaxed);
+        self.info.set_held(matches!(state, State::Held(..)));
         self.info.blocked.store(matches!(state, State::Blocked(_)), Relaxed);
         std::mem::replace(&mut self.state, state)
     }

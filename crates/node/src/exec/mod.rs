@@ -149,7 +149,7 @@ impl Node {
         session.was_monitored &= is_put_off;
         if is_put_off || matches!(next, Next::Hold(_)) {
             // It comes again: what counts for one command is still to count for it.
-            session.info.held.store(!is_put_off, Relaxed);
+            session.info.set_held(!is_put_off);
             return next;
         }
         (session.flush_slot, session.routed.own_command) = (0, None);
@@ -202,6 +202,14 @@ impl Node {
         args: &Args<'_>,
         reply: &mut Reply,
     ) -> Next {
+        // Monitors would see a command twice if it were tried.
+        let is_untried = session.routed.is_tried && self.clients.monitors.any();
+        if let Some(text) =
+            session.routed.refusal_of_all().or(is_untried.then_some(::replay::WOULD_BLOCK))
+        {
+            reply.error(text);
+            return Next::Continue;
+        }
         let Some(command) = prepared.command else {
             session.info.last_command.store(u32::MAX, Relaxed);
             return self.refuse(session, None, &self.no_command(args), reply);
@@ -417,6 +425,12 @@ impl Node {
         let next = match outcome {
             Ok(Outcome::Done) => Next::Continue,
             Ok(Outcome::Close) => Next::Close,
+            Ok(Outcome::Wait(_)) if session.routed.is_tried => {
+                // As for a command that blocks, what it has prepared is logged without a reply.
+                request.commit(self, worker, session, Some((command, args)), keys, None);
+                reply.error(::replay::WOULD_BLOCK);
+                return Next::Continue;
+            }
             Ok(Outcome::Wait(mut block)) => {
                 let owned = block.rerun.take().unwrap_or_else(|| args.to_owned_args());
                 self.blocking.block_on_keys(worker, keys, session, command, owned, block);

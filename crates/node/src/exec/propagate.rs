@@ -69,6 +69,17 @@ impl Record {
         }
     }
 
+    /// The length of the effects so far.
+    #[inline]
+    pub(crate) fn effect_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Whether the effects up to this length may concern a key.
+    pub(crate) fn mentions(&self, key: &[u8], effect_bytes: usize) -> bool {
+        effect_bytes > 0 && memchr::memmem::find(&self.bytes[..effect_bytes], key).is_some()
+    }
+
     /// Adds a removal by the server itself.
     pub fn push_removal(&mut self, db: usize, key: &[u8], lazy: bool) {
         let name: &[u8] = if lazy { b"UNLINK" } else { b"DEL" };

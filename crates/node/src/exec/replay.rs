@@ -4,6 +4,7 @@ pub(crate) mod counts;
 pub(crate) mod feed;
 mod host;
 pub(crate) mod own;
+pub(crate) mod quotes;
 #[cfg(test)]
 mod tests;
 pub(crate) mod watch;
@@ -21,7 +22,7 @@ use crate::{CommandEntry, Next, Node, Session, Worker};
 use ::replay::{Ending, is_refusal};
 use commands::Flags;
 use keyspace::Held;
-use resp::{Args, Reply};
+use resp::{Args, Reply, ReplyMark};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A numbered write that may run. It must be passed to [`conclude`] before its stripes are released.
@@ -32,7 +33,8 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    pub fn begin(worker: &mut Worker, permit: ::replay::Permit) -> Write {
+    pub fn begin(worker: &mut Worker, permit: ::replay::Permit, mark: ReplyMark) -> Write {
+        worker.record.replies.set_reply_start(Some(mark));
         worker.has_published = false;
         Write { permit, dirty: worker.stats.dirty.load(Relaxed) }
     }
@@ -57,6 +59,7 @@ pub(crate) fn conclude(
     Write { permit, dirty }: Write,
     reply: Option<&[u8]>,
 ) {
+    worker.record.replies.set_reply_start(None);
     // Without a log, a change that counts as no key's, such as a new function, leaves no trace.
     let has_effect = worker.has_published
         || !worker.record.is_empty()

@@ -51,7 +51,7 @@ pub(super) enum Stop {
 impl Request {
     #[inline]
     fn new(worker: &mut Worker, reply: &Reply, permit: Option<::replay::Permit>) -> Request {
-        let permit = permit.map(|permit| replay::Write::begin(worker, permit));
+        let permit = permit.map(|permit| replay::Write::begin(worker, permit, reply.mark()));
         Request { permit, mark: reply.mark(), written_before: worker.needs.write }
     }
 

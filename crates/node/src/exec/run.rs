@@ -60,7 +60,7 @@ impl Node {
     ) -> Result<Outcome, CommandError> {
         worker.ran_write |= command.spec.flags.contains(Flags::WRITE);
         let (start, is_container) = (reply.mark(), worker.settings.memory.is_container);
-        let caller = session.caller;
+        let (caller, effect_bytes) = (session.caller, worker.record.effect_bytes());
         if caller.is_client() {
             if in_exec {
                 reply.quota().for_log = worker.record.bytes_to_append();
@@ -180,6 +180,10 @@ impl Node {
         };
         if reply.end_command(start).is_err() {
             result = Err(requests::cut_error(command.spec));
+        }
+        if reply.len_since(start) >= ::replay::QUOTED_BYTES_MIN && result.is_ok() {
+            let start = replay::quotes::Start { reply: start, effect_bytes };
+            replay::quotes::note(worker, keys, (command, args), reply, start);
         }
         if caller.is_replay()
             && let Err(error) = &result

@@ -225,6 +225,7 @@ impl Session {
     /// A session that needs no login, for a caller that is no client.
     pub(crate) fn of_caller(caller: Caller, info: ClientInfo, access: &Access) -> Session {
         info.master.store(caller.is_replay(), Relaxed);
+        info.recount();
         Session { caller, authenticated: true, ..Session::new(info.into(), access) }
     }
 
@@ -355,6 +356,7 @@ impl Session {
         self.info.subs.store(self.channels.len() as u32, Relaxed);
         self.info.psubs.store(self.patterns.len() as u32, Relaxed);
         self.info.ssubs.store(self.shards.len() as u32, Relaxed);
+        self.info.recount();
     }
 
     /// CLIENT TRACKING OFF

@@ -33,6 +33,7 @@ use keyspace::Keys;
 use resp::{Args, Protocol, Reply};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -111,6 +112,26 @@ impl Table {
 
 /// Who follows a prefix, by their numbers.
 type Prefixes = BTreeMap<Vec<u8>, BTreeMap<u64, Arc<ClientInfo>>>;
+
+/// The entries whose prefixes begin this key, the longest first. Each step finds one, or rules out at least one byte of the key.
+fn prefixes_of<'a, T>(
+    all: &'a BTreeMap<Vec<u8>, T>,
+    key: &'a [u8],
+) -> impl Iterator<Item = (&'a [u8], &'a T)> {
+    let mut longest = Some(key.len());
+    std::iter::from_fn(move || {
+        loop {
+            let bounds = (Bound::Unbounded, Bound::Included(&key[..longest?]));
+            let (prefix, value) = all.range::<[u8], _>(bounds).next_back()?;
+            let shared = prefix.iter().zip(key).take_while(|(one, other)| one == other).count();
+            if shared == prefix.len() {
+                longest = shared.checked_sub(1);
+                return Some((&prefix[..], value));
+            }
+            longest = Some(shared);
+        }
+    })
+}
 
 /// What INFO shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -341,15 +362,13 @@ impl Tracking {
         }
         let changed = std::mem::take(changed);
         let prefixes = lock(&self.prefixes);
-        for (prefix, clients) in prefixes.iter() {
-            let keys: Vec<(&[u8], u64)> = changed
-                .range(Box::from(prefix.as_slice())..)
-                .map(|(key, &by)| (&**key, by))
-                .take_while(|(key, _)| key.starts_with(prefix))
-                .collect();
-            if keys.is_empty() {
-                continue;
+        let mut by_prefix = BTreeMap::<&[u8], (_, Vec<(&[u8], u64)>)>::new();
+        for (key, by) in &changed {
+            for (prefix, clients) in prefixes_of(&prefixes, key) {
+                by_prefix.entry(prefix).or_insert((clients, Vec::new())).1.push((key, *by));
             }
+        }
+        for (clients, keys) in by_prefix.values() {
             for client in clients.values() {
                 let no_loop = client.track().contains(Track::NOLOOP);
                 let told: Vec<&[u8]> = keys
@@ -511,6 +530,17 @@ fn message(receiver: &ClientInfo, what: What<'_>, redirected: bool) -> Option<Ve
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exactly_the_prefixes_of_a_key_are_found() {
+        let mut rng = Prng::new(1);
+        let mut text = || Vec::from_iter((0..rng.below(6)).map(|_| rng.below(3) as u8));
+        for _ in 0..2000 {
+            let (all, key) = (BTreeMap::from_iter((0..12).map(|_| (text(), ()))), text());
+            let expected = all.keys().rev().filter(|it| key.starts_with(it));
+            assert!(prefixes_of(&all, &key).map(|it| it.0).eq(expected));
+        }
+    }
 
     /// The table against a plain map.
     #[test]

@@ -23,6 +23,8 @@ pub struct RoutedSession {
     pub unread_bytes: u64,
     /// The running WATCH or CLIENT KILL came after `ROUTER MARK`.
     pub(crate) wants_marks: bool,
+    /// The running command came after `ROUTER TRY`, so it must not block.
+    pub(crate) is_tried: bool,
     /// It keeps its router on the roster.
     pub(crate) counts_for_router: bool,
     /// Present if `ROUTER OWN` has said that the next command is the router's. A node has accepted such a command at this time.
@@ -46,8 +48,14 @@ impl RoutedSession {
         self.numbering
             .as_ref()?
             .refusal()
-            .filter(|_| flags.intersects(ordered))
+            .filter(|_| flags.intersects(ordered) || self.wants_marks)
             .map(CommandError::new)
+    }
+
+    /// The error for any of the client's commands, even an unknown one, after a tried command that would block.
+    #[inline]
+    pub(crate) fn refusal_of_all(&self) -> Option<&'static str> {
+        self.numbering.as_ref()?.refusal_of_all().filter(|_| self.own_command.is_none())
     }
 
     /// Lets a numbered write run. Its stripes are held.

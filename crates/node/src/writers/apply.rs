@@ -310,13 +310,18 @@ impl StreamApplier {
         let asks = args.is(0, "replconf") && args.is(1, "getack");
         if std::mem::take(&mut self.held) {
             // It is noted already.
-            self.session.info.held.store(false, Relaxed);
+            self.session.info.set_held(false);
         } else {
             // With room for the EXEC, a large value is not moved again.
             worker.verbatim.reserve(consumed + self.exec_bytes);
             worker.verbatim.extend_from_slice(bytes);
             let place = worker.verbatim.len() - consumed..worker.verbatim.len();
             if worker.applied.for_routers.note(&node.routed.replay, &args, place.clone()) {
+                return Next::Continue;
+            }
+            if let Some(template) = ::replay::template_in(&args) {
+                let read = |db, key: &[u8], out: &mut _| replay::quotes::read(node, db, key, out);
+                worker.applied.for_routers.note_template(template, read);
                 return Next::Continue;
             }
             if let Some(image) = settings::image_in(&args) {

@@ -77,6 +77,10 @@ impl Session {
             }
             self.change_state(cx, command, args, &reply);
         }
+        if traits.ends_watch {
+            self.state.watch = None;
+            self.end_watches_on_nodes(cx);
+        }
         if !traits.is_silent {
             self.output.extend(&reply);
         }
@@ -114,6 +118,11 @@ impl Session {
             (None, Some(_)) => {}
             (_, None) => self.apply(cx, command.kind, &args.as_args()),
         }
+        self.end_watches_on_nodes(cx);
+    }
+
+    /// A cluster's node may not have seen the command that has ended the client's watch.
+    fn end_watches_on_nodes(&mut self, cx: &Context) {
         for link in self.links.iter_mut().filter(|_| self.state.watch.is_none()) {
             if std::mem::take(&mut link.is_watching) && cx.settings.shape.is_cluster() {
                 link.send_own(Setup::Ignore, &frame::command(["UNWATCH"]), 0);

@@ -84,7 +84,7 @@ impl Session {
                         && let Some(len) = self.take_transaction(cx, &mut lookahead, &input)
                     {
                         input.consume(len);
-                    } else if self.take(cx, command, args) {
+                    } else if self.take(cx, command, args, consumed < length) {
                         input.consume(consumed);
                     } else {
                         break;
@@ -120,7 +120,13 @@ impl Session {
     }
 
     /// False if the command has to stay in the input for now.
-    fn take(&mut self, cx: &Context, command: &'static Command, args: Args<'_>) -> bool {
+    fn take(
+        &mut self,
+        cx: &Context,
+        command: &'static Command,
+        args: Args<'_>,
+        is_followed: bool,
+    ) -> bool {
         let is_first = self.nodes_need_login.is_none() && command.kind != Kind::Local;
         if is_first && !may_come_first(cx, command, &args) {
             self.await_link();
@@ -150,8 +156,13 @@ impl Session {
         }
         let mut call =
             Call { command, args, traits: self.traits(command, &args), changes_scripts: false };
-        let Traits { kind, may_block, .. } = call.traits;
+        if is_followed || !self.queue.is_empty() {
+            call.traits.barrier = self.barrier(cx, command, call.traits.may_block);
+            call.traits.may_block &= call.traits.barrier.is_none();
+        }
+        let Traits { kind, may_block, barrier, .. } = call.traits;
         let is_pipelined = match kind {
+            Kind::Watch | Kind::Unwatch => barrier.is_some(),
             // The router answers this itself, and keeps nothing of it.
             Kind::Caching if cx.settings.shape.is_cluster() => true,
             Kind::Select | Kind::Setting | Kind::Caching => {
@@ -200,7 +211,7 @@ impl Session {
         }
         if runs_alone {
             self.queue.seal();
-        } else if is_pipelined && !cx.settings.shape.is_cluster() {
+        } else if is_pipelined && (barrier.is_some() || !cx.settings.shape.is_cluster()) {
             self.state_settled_at = self.queue.numbers().end;
         }
         true

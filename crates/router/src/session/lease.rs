@@ -85,6 +85,8 @@ pub struct Offer {
     pub clock: Option<(u64, MonoMs)>,
     /// After a change of master, its counts of clients wait until the routers have returned.
     pub awaits_routers: bool,
+    /// It has `ROUTER TRY`, and lets no WATCH overtake a refused command.
+    pub takes_barriers: bool,
     /// When the link may next ask for the offer or for a session.
     ask_at: MonoMs,
     /// A pooled session was unknown, so the others may be too.
@@ -110,6 +112,7 @@ impl Offer {
                 .map(|ms| (ms.unsigned_abs(), cx.now)),
             has_flushed_scripts: is_sync && flushed == Some(1),
             awaits_routers: frame::elements(reply).nth(8).and_then(frame::integer) == Some(1),
+            takes_barriers: frame::elements(reply).nth(9).and_then(frame::integer) == Some(1),
             is_sync,
             shard: text(shard),
             connection: text(connection),

@@ -20,6 +20,7 @@
 //! The driver passes in what it has read, calls [`Session::step`], opens and closes sockets to match [`Session::links`], and writes
 //! the outputs.
 
+mod barrier;
 mod blocking;
 mod deliver;
 mod drain;
@@ -210,6 +211,7 @@ pub struct Session {
     has_waiting_change: bool,
     scout: Option<Box<intake::scout::Scout>>,
     blocking: blocking::Blocking,
+    sharing: barrier::Sharing,
     scripts: scripts::Scripts,
     identity: identity::Identity,
     has_lost_link: bool,

@@ -1,5 +1,6 @@
 //! The requests of one client, from intake until their replies are delivered.
 
+use super::barrier::Barrier;
 use crate::buffer::Buffer;
 use crate::cluster::{Merge, Part};
 use crate::command::{Command, Kind};
@@ -18,7 +19,11 @@ pub const WINDOW: usize = 1024;
 pub struct Traits {
     pub kind: Kind,
     pub is_write: bool,
+    /// False for a [`Barrier::Pop`] until it runs alone.
     pub may_block: bool,
+    pub barrier: Option<Barrier>,
+    /// It is a shard's whole transaction, which may follow a WATCH.
+    pub ends_watch: bool,
     pub publishes: bool,
     pub runs_script: bool,
     /// See [`Command::is_unlogged`].
@@ -42,6 +47,8 @@ impl Traits {
         kind: Kind::Local,
         is_write: false,
         may_block: false,
+        barrier: None,
+        ends_watch: false,
         publishes: false,
         runs_script: false,
         is_unlogged: false,
@@ -96,6 +103,8 @@ pub struct Request {
     /// See [`Part::is_own`].
     pub is_own: bool,
     pub is_replay: bool,
+    /// It is a [`Barrier`] that runs alone.
+    pub is_alone: bool,
     /// It is a script whose link was lost once.
     pub was_lost: bool,
     pub redirect: Option<Box<Redirect>>,
@@ -212,6 +221,7 @@ impl Queue {
             is_optional: false,
             is_own: false,
             is_replay: false,
+            is_alone: false,
             was_lost: false,
             redirect: None,
             status: Status::Unsent,
@@ -229,7 +239,8 @@ impl Queue {
 
     /// Queues a reply that needs no node.
     pub fn push_reply(&mut self, traits: Traits, reply: &[u8], finish: Finish) {
-        self.push(Traits { is_write: false, may_block: false, ..traits }, None, &[], 0, finish);
+        let traits = Traits { is_write: false, may_block: false, barrier: None, ..traits };
+        self.push(traits, None, &[], 0, finish);
         self.settle(self.numbers().end - 1, reply);
     }
 

@@ -248,7 +248,7 @@ impl Session {
         };
         if let Some(why) = outcome.filter(|_| is_numbered).and_then(replay::not_run) {
             match why {
-                NotRun::AfterRefusal => {}
+                NotRun::AfterRefusal | NotRun::WouldBlock => {}
                 NotRun::AfterLargeReply => self.holds_writes_until = cx.now + HOLD_WRITES_MS,
                 NotRun::NoSession => link.abandon_lease(),
             }
@@ -298,7 +298,7 @@ impl Session {
     }
 
     /// Records the state that belongs to one node.
-    fn note_node_state(&mut self, cx: &Context, at: usize, number: usize) {
+    pub(super) fn note_node_state(&mut self, cx: &Context, at: usize, number: usize) {
         let (request, link) = (&self.queue[number], &mut self.links[at]);
         match request.traits.kind {
             _ if frame::is_error(request.reply()) => {}
@@ -309,7 +309,7 @@ impl Session {
                 self.queue.take_reply(number);
                 self.queue.extend_reply(number, frame::OK);
             }
-            Kind::Exec => link.is_watching = false,
+            Kind::Exec | Kind::Unwatch => link.is_watching = false,
             // A node with `cluster-databases` has really selected one, and the user may lack the permission to go back.
             Kind::Select if cx.settings.shape.is_cluster() && !link.knows_databases => {
                 let number =

@@ -209,6 +209,11 @@ impl Session {
             if let Some(replies) = stored.split_off(..request.replies) {
                 replies.iter().for_each(|reply| self.queue.extend_reply(number, reply));
                 cx.stats.recovered_replies.increment();
+                if self.queue[number].traits.kind == Kind::Watch {
+                    // The marks are valid, but it was the lost link that watched the keys.
+                    self.note_node_state(cx, at, number);
+                    self.state.watch.iter_mut().for_each(|watch| watch.leave(self.links[at].node));
+                }
                 self.answered(cx, at, number);
             } else if !stored.is_empty() {
                 return self.doubt(cx, "only a part of a transaction has run");

@@ -1,5 +1,6 @@
 //! Sends queued requests, holds them while there is no master, and replays them after a failure.
 
+use super::barrier::{self, Barrier};
 use super::link::{Expected, Sent};
 use super::outage::Held;
 use super::queue::{Finish, Request};
@@ -51,6 +52,7 @@ impl Session {
             && self.halted.is_none()
             && let Some(number) = self.queue.next_unsent()
             && !self.must_await_earlier(cx, number)
+            && self.has_turn(cx, number)
             && !self.is_abandoned(number)
         {
             if let Some(reply) = self.own_answer(cx, number) {
@@ -90,6 +92,10 @@ impl Session {
                 }
             }
             let Some(at) = link else { return };
+            if !self.may_share(number, at) {
+                // It may have just become a barrier that runs alone.
+                if number == self.queue.numbers().start { continue } else { return }
+            }
             let (kind, bytes) = (self.queue[number].traits.kind, self.queue.bytes(number));
             let refusal = source::refusal(cx, kind, bytes, self.state.login.is_none());
             let is_needless = self.queue[number].is_correction && self.links[at].knows_databases;
@@ -243,7 +249,9 @@ impl Session {
         }
         let is_ready = (self.links[at].is_ready() || self.may_follow_setup(number, at))
             && not_before.is_none_or(|time| self.is_due(cx, time));
-        let needs_lease = traits.is_write && self.links[at].lease.is_none() && !self.needs_login();
+        let is_shared = traits.barrier.is_some() && !self.queue[number].is_alone;
+        let needs_lease =
+            (traits.is_write || is_shared) && self.links[at].lease.is_none() && !self.needs_login();
         let (link, state) = (&mut self.links[at], &mut self.state);
         let mut may_ask = || self.alarm.is_due(cx, self.backoff.until);
         (is_ready
@@ -283,6 +291,8 @@ impl Session {
             guarded
         } else if traits.kind == Kind::Watch {
             Watch::ask_for_marks(link, self.queue.bytes(number))
+        } else if traits.barrier == Some(Barrier::Pop) {
+            Some(barrier::attempt(self.queue.bytes(number)))
         } else if traits.may_block {
             let (request, bytes) = (&self.queue[number], self.queue.bytes(number));
             match self.blocking.prepare(cx.now, link, request, bytes, self.state.caching.is_some())
@@ -389,10 +399,13 @@ impl Session {
             request.status() == Status::Answered && request.traits.kind.changes_state()
         };
         let is_ahead = replayed.iter().any(has_changed_state);
+        let has_failed = is_ahead || !self.has_to_block();
+        self.separate_barriers();
         for index in &replayed {
-            self.queue[first + index].is_replay = true;
+            self.queue[first + index].is_replay |= has_failed;
             // A refused EXEC has ended the watch on its node.
-            if self.queue[first + index].traits.kind == Kind::Exec
+            if has_failed
+                && self.queue[first + index].traits.kind == Kind::Exec
                 && let Some(watch) = &mut self.state.watch
             {
                 watch.node = None;
@@ -404,7 +417,8 @@ impl Session {
                 self.queue.set_status(number, Status::Settled);
             }
         }
-        self.pace = Pace::Serial;
+        self.pace = if has_failed { Pace::Serial } else { Pace::Pipelined };
+        self.interrupted_since.take_if(|_| !has_failed);
         self.queue.seal();
         // The refusal has spoiled these on the node. A new link starts from the state that the client knows.
         let is_spoiled =

@@ -55,6 +55,7 @@ impl State {
             self.protocol == Protocol::Resp3
                 && traits.kind == Kind::Plain
                 && traits.uses_database
+                && traits.barrier.is_none()
                 && !(traits.may_block || (traits.is_write && has_events))
         };
         let earlier = queue.numbers().rev().map(|number| &queue[number]);

@@ -30,6 +30,8 @@ pub struct Conn {
     pub session: Session,
     /// Cuts requests.
     pub decoder: Decoder,
+    /// How many of its requests are cut together.
+    pub lookahead: usize,
     /// Bytes of requests that have not arrived whole; empty while idle.
     pub input: Vec<u8>,
     /// Where in `input` the next request begins.
@@ -103,6 +105,7 @@ impl Conn {
             becomes_trunk: None,
             session,
             decoder: Decoder::new(),
+            lookahead: super::worker::requests::AHEAD,
             input: Vec::new(),
             input_start: 0,
             output: ReplyQueue::default(),

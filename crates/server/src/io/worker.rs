@@ -11,7 +11,7 @@ mod housekeeping;
 mod messages;
 mod moves;
 mod parking;
-mod requests;
+pub(super) mod requests;
 mod runner;
 mod secure;
 mod standby;

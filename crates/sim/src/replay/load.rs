@@ -269,7 +269,22 @@ impl Client {
                 for _ in 0..2 {
                     out.push(&format!("GET {list}:large"), Some(Value::Bulk(vec![0; LARGE_BYTES])));
                 }
+                // Its record names the key in place of the reply.
+                if self.prng.chance(50) {
+                    keys.has_large = false;
+                    out.push(
+                        &format!("GETDEL {list}:large"),
+                        Some(Value::Bulk(vec![0; LARGE_BYTES])),
+                    );
+                }
             }
+            // The first of these pops needs no wait, and the second always blocks.
+            41..45 => {
+                let popped = [format!("{list}:own"), "job".into()].map(|it| Value::Bulk(it.into()));
+                out.push(&format!("RPUSH {list}:own job"), Some(Value::Int(1)));
+                out.push(&format!("BLPOP {list}:own 0.5"), Some(Value::Array(popped.into())));
+            }
+            45 => out.push(&format!("BLPOP {list}:own 0.005"), Some(Value::Null)),
             kind => self.add_append(out, keys, hash, kind),
         }
     }
@@ -325,8 +340,22 @@ impl Client {
             );
             let (set, changes) = (format!("SET {key} same"), self.prng.chance(50));
             let between = if changes { set.clone() } else { format!("SET {key}:other 1") };
-            for line in [&format!("WATCH {key}"), &between, "MULTI", &set, "EXEC"] {
-                match (line, self.call(connection, line)?) {
+            let lines = [&format!("WATCH {key}"), &between, "MULTI", &set, "EXEC"];
+            // In a pipeline, a watch that has ended precedes it, and the same transaction follows it.
+            let is_pipelined = self.prng.chance(40);
+            let before = [lines[0], &set, "UNWATCH"];
+            let lines =
+                if is_pipelined { [&before[..], &lines, &lines].concat() } else { lines.into() };
+            if is_pipelined {
+                self.send(connection, &Vec::from_iter(lines.iter().map(|line| words(line))))?;
+            }
+            for line in lines {
+                let reply = if is_pipelined {
+                    connection.receive().ok()
+                } else {
+                    self.call(connection, line)
+                };
+                match (line, reply?) {
                     (_, reply) if is_disk_error(&reply) => return Some(()),
                     ("EXEC", Value::Null) => {
                         self.ledger.borrow_mut().lost_watches += usize::from(!changes)
@@ -337,7 +366,9 @@ impl Client {
                     (_, Value::Simple(_)) => {}
                     (_, reply) => self.complain(&words(&format!("{line} after {between}")), &reply),
                 }
-                os::thread::sleep(Duration::from_millis(self.prng.below(30)));
+                if !is_pipelined {
+                    os::thread::sleep(Duration::from_millis(self.prng.below(30)));
+                }
             }
         }
         Some(())

@@ -104,6 +104,7 @@ fn events(node: &Node, session: &mut Session, args: &Args<'_>) -> Result<()> {
         session.topic_bytes -= bytes;
     }
     session.info.databases.set_listening(session.routed.listens());
+    session.info.recount();
     session.publish_state();
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Where the memory goes: INFO memory, and the figures behind MEMORY STATS and MEMORY DOCTOR.
 
 use super::{Fields, KeyspaceWalk, Source, Value};
-use crate::{ClientKind, MemoryFacts, Node};
+use crate::{MemoryFacts, Node};
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::human_bytes;
 
@@ -41,15 +41,8 @@ impl MemoryReport {
     fn of(node: &Node, walk: &KeyspaceWalk, facts: MemoryFacts) -> MemoryReport {
         let log = node.log.stats();
         let backlog = log.memory_bytes.min(log.size);
-        let mut replicas = 0;
-        let mut clients_normal = 0;
-        for client in node.clients.all() {
-            let bytes = client.memory();
-            match client.kind() {
-                ClientKind::Replica => replicas += bytes,
-                _ => clients_normal += bytes,
-            }
-        }
+        let buffers = node.clients.buffers(node.base.now().mono());
+        let (replicas, clients_normal) = (buffers.replicas, buffers.others);
         let clients_slaves = replicas + (log.memory_bytes - backlog);
         let tables: u64 = walk.dbs.iter().map(|db| db.table_bytes + db.index_bytes).sum();
         let overhead =

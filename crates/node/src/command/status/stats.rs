@@ -132,15 +132,9 @@ impl Stats {
 
     /// How often one command took how long, over all workers: the histogram's buckets.
     pub(crate) fn histogram(&self, index: usize) -> Vec<u64> {
-        (0..HISTOGRAM_BUCKETS)
-            .map(|bucket| {
-                self.all
-                    .load()
-                    .iter()
-                    .map(|worker| worker.commands[index].histogram.get(bucket))
-                    .sum()
-            })
-            .collect()
+        let all = self.all.load();
+        let sum = |bucket| all.iter().map(|it| it.commands[index].histogram.get(bucket)).sum();
+        (0..HISTOGRAM_BUCKETS).map(sum).collect()
     }
 }
 
@@ -163,10 +157,13 @@ pub(super) fn commandstats(src: &Source<'_>, out: &mut Fields) {
     }
 }
 
-fn sorted_commands() -> Vec<crate::CommandRef> {
-    let mut all = registry().by_index.clone();
-    all.sort_by_key(|command| command.spec.name);
-    all
+fn sorted_commands() -> &'static [crate::CommandRef] {
+    static SORTED: std::sync::LazyLock<Vec<crate::CommandRef>> = std::sync::LazyLock::new(|| {
+        let mut all = registry().by_index.clone();
+        all.sort_by_key(|command| command.spec.name);
+        all
+    });
+    &SORTED
 }
 
 pub(super) fn errorstats(src: &Source<'_>, out: &mut Fields) {

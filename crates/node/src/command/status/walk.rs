@@ -116,13 +116,11 @@ impl Node {
         let mut sums = StripeSums::default();
         sums.totals.stats = stripe.stats();
         sums.totals.watched_keys = stripe.watched_keys();
+        sums.totals.waited_keys = stripe.waited_key_count();
         sums.totals.own_times = stripe.own_times();
         let now = now.unix().0;
         for number in 0..self.keyspace.databases() {
             let db = stripe.db(number);
-            if stripe.has_waiters() {
-                sums.totals.waited_keys += stripe.waited_keys(number).len();
-            }
             if db.is_empty() {
                 continue;
             }

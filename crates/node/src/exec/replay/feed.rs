@@ -77,6 +77,7 @@ pub(crate) fn change(
     }
     // Before the position, so that every later barrier is pushed.
     session.info.databases.set_listening(added.is_some() || session.routed.listens());
+    session.info.recount();
     super::tell_position(node, worker, session);
     for (topic, name) in added.into_iter().cycle().zip(args.tail(1).iter()) {
         if session.routed.feed.0[topic as usize].insert(name.to_vec(), since).is_none() {

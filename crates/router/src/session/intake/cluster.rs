@@ -65,6 +65,10 @@ impl Session {
                 self.enqueue(traits, plan, None);
             }
             Kind::Caching if self.state.tracking.is_none() => self.forward(call, None),
+            // Otherwise the nodes are told at its delivery, which would be after a later WATCH.
+            Kind::Unwatch if traits.barrier.is_some() => {
+                self.forward(call, self.database(cx).slot())
+            }
             Kind::Caching | Kind::Multi | Kind::Unwatch => self.answer(call, frame::OK),
             Kind::Exec => return Err("ERR EXEC without MULTI".into()),
             Kind::Discard => return Err("ERR DISCARD without MULTI".into()),

@@ -51,7 +51,7 @@ fn walk(
 
 impl Session {
     /// Whether a command that changes the state may have others before and after it.
-    pub(super) fn may_pipeline_state(&self, cx: &Context) -> bool {
+    pub(in crate::session) fn may_pipeline_state(&self, cx: &Context) -> bool {
         !self.needs_login() && self.links.iter().any(|link| link.protects_writes(cx))
     }
 
@@ -64,8 +64,10 @@ impl Session {
     /// Whether this request is an EXEC that may end a transaction.
     #[inline]
     pub(in crate::session) fn commits(&self, number: usize) -> bool {
-        self.queue[number].traits.kind == Kind::Exec
+        let traits = &self.queue[number].traits;
+        traits.kind == Kind::Exec
             && (self.state.transaction.is_some()
+                || traits.ends_watch
                 || (self.queue.numbers().start + 1..self.state_settled_at).contains(&number))
     }
 
@@ -99,7 +101,8 @@ impl Session {
                 self.queue_for_group(decoder, input, exec, 0);
                 self.scripts.settled_at = self.state_settled_at;
             }
-            (true, false) if self.state.watch.is_none() => {
+            (true, false) if self.state.watch.is_none() || self.watches_on_one_link(cx) => {
+                exec.ends_watch = self.state.watch.is_some() || self.has_pending_state();
                 self.queue_for_shard(cx, decoder, input, exec)?
             }
             (true, _) => return None,
@@ -144,7 +147,8 @@ impl Session {
                 && cluster::check(database, command, args).is_ok()
         })?;
         let scope = cluster::Scope { splits_writes: false, ..self.scope(cx) };
-        let plan = transaction::plan(scope, &queued, None).ok()?;
+        let plan =
+            transaction::plan(scope, &queued, database.slot().filter(|_| exec.ends_watch)).ok()?;
         let opening = [frame::OK, &frame::QUEUED.repeat(queued.len())].concat();
         self.queue.push_reply(Traits::LOCAL, &opening, Finish::Relay);
         self.enqueue(exec, plan, None);

@@ -10,7 +10,7 @@ use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, SLICE_US, bump, trunks};
 use crate::io::conn::{Conn, Flush};
 use crate::io::stream::Stream;
 use node::connection::{BlockedOn, ParkReason};
-use node::{Mode, Next, Node, Prepared, Session, Stray, Worker};
+use node::{Next, Node, Prepared, Session, Stray, Worker};
 use replication::{ConnId, MasterInput};
 use resp::{Args, Batch, Decoder, Limits, ProtocolError, Reply};
 use std::io::ErrorKind;
@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 
 /// Requests that are prepared together, about. Their cache lines have to stay in the first-level
 /// cache until they run.
-const AHEAD: usize = 32;
+pub(in crate::io) const AHEAD: usize = 32;
 /// The most bytes that one read adds to a connection's own buffer.
 const LARGE_READ_BYTES: usize = 8 * READ_BYTES;
 
@@ -41,21 +41,18 @@ pub(super) struct Ahead {
 }
 
 impl Ahead {
-    /// Cuts the next requests of a connection. What is left of `bytes` begins behind them.
+    /// Cuts up to `most` requests of a connection. What is left of `bytes` begins behind them.
     pub(super) fn cut(
         &mut self,
         node: &Node,
         worker: &Worker,
         session: &Session,
         decoder: &mut Decoder,
-        bytes: &[u8],
+        (bytes, most): (&[u8], usize),
     ) -> Result<(), ProtocolError> {
         let authenticated = !session.must_authenticate(&node.access);
         let limits = Limits { bulk_max: worker.settings.config.proto_max_bulk_len, authenticated };
-        // A script goes to a runner, which cuts it and the requests behind it again.
-        let expects_script = worker.mode == Mode::EventLoop
-            && session.last_command().is_some_and(|command| command.runs_script());
-        let most = if authenticated && !expects_script { AHEAD } else { 1 };
+        let most = if authenticated { most } else { 1 };
         decoder.decode_ahead(bytes, &limits, most, &mut self.batch)?;
         node.prepare_batch(session, &self.batch, bytes, &mut self.prepared);
         Ok(())
@@ -150,7 +147,7 @@ impl EventLoop {
                     worker,
                     &conn.session,
                     &mut conn.decoder,
-                    &round.bytes[start..round.end],
+                    (&round.bytes[start..round.end], conn.lookahead),
                 )
                 .is_err()
         {
@@ -392,7 +389,9 @@ fn run_batches(
     while alive && !conn.is_stopped() && used < bytes.len() {
         let rest = &bytes[used..];
         if ahead.batch.is_empty() {
-            if let Err(error) = ahead.cut(node, worker, &conn.session, &mut conn.decoder, rest) {
+            if let Err(error) =
+                ahead.cut(node, worker, &conn.session, &mut conn.decoder, (rest, conn.lookahead))
+            {
                 reply.error(&format!("ERR {error}"));
                 conn.closing = true;
                 break;
@@ -411,8 +410,11 @@ fn run_batches(
         let ran;
         (ran, alive) = run_batch(node, worker, conn, ahead, rest, reply, until_us);
         used += ran.checked_sub(1).map_or(0, |last| ahead.batch.end(last));
+        // The requests after a long one, such as a script, are cut again, so it does not pay to look far beyond it.
+        conn.lookahead = AHEAD.min(2 * conn.lookahead);
         if ran < ahead.batch.len() {
             conn.decoder.start_over();
+            conn.lookahead = ran + 1;
         }
         ahead.clear();
     }

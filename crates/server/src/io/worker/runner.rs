@@ -1,6 +1,6 @@
 //! Runs one connection's requests apart from the event loop, which another thread may serve meanwhile.
 
-use super::requests::{Ahead, Step, run_request, send};
+use super::requests::{AHEAD, Ahead, Step, run_request, send};
 use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, SLICE_US, bump};
 use node::connection::State;
 use node::{CommandRef, Mode, Node, Run, Session, Worker};
@@ -61,10 +61,15 @@ impl Job {
         let is_superseded = || node.ha.role().may_have_successor() || is_demoted();
         decoder.start_over();
         os::memory::settle_thread();
+        // It grows as long as the requests are ones that may follow.
+        let mut most = 2;
         while *start < input.len() {
+            most = AHEAD.min(2 * most);
             let (from, bytes) = (*start, &input[*start..]);
             // The event loop finds a protocol error again, and reports it.
-            if ahead.cut(node, worker, session, decoder, bytes).is_err() || ahead.batch.is_empty() {
+            if ahead.cut(node, worker, session, decoder, (bytes, most)).is_err()
+                || ahead.batch.is_empty()
+            {
                 return;
             }
             if ahead.prepared.len() > 1 {
