@@ -34,7 +34,7 @@ mod write;
 pub use host::{Client, Dismissal, Host};
 pub use messages::{Message, Place, Start, encode_event, wrap};
 pub use numbering::{Ending, Numbering, Slip, WOULD_BLOCK, escape_script_error, is_refusal};
-pub use quotes::{QUOTED_BYTES_MIN, Quote, template_in};
+pub use quotes::{QUOTED_BYTES_MIN, Quote, Text, copied, template_in};
 pub use routers::{Predecessor, Roster, Routers, UNNAMED, WAIT_MS};
 pub use scripts::{SCRIPTS_AUX, ScriptChange};
 pub use sessions::Resumed;

@@ -1,18 +1,32 @@
 //! Keeps a long string out of the log when a write replies with it, as GETEX does. Each replica has that string already.
 //!
-//! The master logs the record of the replies twice: as a *template* that names the key in place of the string, and then without any
-//! reply. A replica fills in the template before it runs the write, and applies the result in place of the second record. If it lacks
-//! the string, or knows no templates, the second record still tells that the write has run.
+//! The master logs two records: a *template*, which names the key in place of the string, and then the usual record without any reply.
+//! A replica looks the strings up before it runs the write, and applies the template in place of the second record. If it lacks
+//! a string, or knows no templates, the second record still tells that the write has run.
 
-use crate::record::{Strings, push_number, push_string, take_number};
-use crc_fast::CrcAlgorithm::Crc32Iscsi;
+use crate::record::{Record, Strings, push_number, push_string, take_number};
 use resp::Args;
-use std::ops::Range;
+use std::sync::Arc;
+use stdx::Pieces;
 
 const MAGIC: &[u8] = b"\xffq";
 
 /// A shorter string costs less to log than to look up.
 pub const QUOTED_BYTES_MIN: usize = 8 << 10;
+
+/// A string that may share its memory with a key's value.
+pub type Text = Arc<dyn Pieces + Sync>;
+
+/// A copy of a string that cannot be shared.
+pub fn copied(bytes: &[u8]) -> Text {
+    struct Copied(Box<[u8]>);
+    impl Pieces for Copied {
+        fn slices(&self) -> Vec<&[u8]> {
+            Vec::from_iter(Some(&*self.0).filter(|it| !it.is_empty()))
+        }
+    }
+    Arc::new(Copied(bytes.into()))
+}
 
 /// A part of a reply that is the value which a key had before the request.
 pub struct Quote {
@@ -20,26 +34,65 @@ pub struct Quote {
     pub db: usize,
     /// The stored name.
     pub key: Box<[u8]>,
-    /// Where the value is in the reply.
-    pub place: Range<usize>,
+    /// Where the value begins in the reply.
+    pub at: usize,
+    /// The value.
+    pub text: Text,
 }
 
-fn checksum(bytes: &[u8]) -> u64 {
-    crc_fast::checksum(Crc32Iscsi, bytes)
+/// A string that belongs in a stored reply, before the byte `at`.
+#[derive(Clone)]
+pub(crate) struct Insert {
+    pub at: usize,
+    pub len: usize,
+    pub text: Text,
 }
 
-/// Encodes the template of a record, whose reply starts at `reply_at`. Its strings alternate between plain bytes and quotes.
-pub(crate) fn template(record: &[u8], reply_at: usize, quotes: &[Quote]) -> Vec<u8> {
-    let (mut out, mut done) = (MAGIC.to_vec(), 0);
-    for Quote { db, key, place } in quotes {
-        let (start, end, mut quote) = (reply_at + place.start, reply_at + place.end, Vec::new());
-        push_string(&mut out, &record[done..start]);
-        push_number(&mut quote, *db as u64);
-        push_number(&mut quote, checksum(&record[start..end]));
-        push_string(&mut out, &[&quote[..], key].concat());
-        done = end;
+impl Insert {
+    fn new(at: usize, text: Text) -> Insert {
+        Insert { at, len: text.slices().iter().map(|it| it.len()).sum(), text }
     }
-    push_string(&mut out, &record[done..]);
+}
+
+impl std::fmt::Debug for Insert {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} bytes at {}", self.len, self.at)
+    }
+}
+
+/// Returns a reply without its quotes, and what has to be inserted in it.
+pub(crate) fn cut(reply: &[u8], quotes: &[Quote]) -> (Vec<u8>, Vec<Insert>) {
+    let (mut rest, mut inserts, mut done) = (Vec::new(), Vec::new(), 0);
+    for Quote { at, text, .. } in quotes {
+        rest.extend_from_slice(&reply[done..*at]);
+        let insert = Insert::new(rest.len(), Arc::clone(text));
+        done = at + insert.len;
+        inserts.push(insert);
+    }
+    rest.extend_from_slice(&reply[done..]);
+    (rest, inserts)
+}
+
+/// Undoes [`cut`].
+pub(crate) fn join<'a>(rest: &[u8], inserts: impl Iterator<Item = &'a Insert>) -> Vec<u8> {
+    let (mut reply, mut done) = (Vec::new(), 0);
+    for Insert { at, text, .. } in inserts {
+        stdx::extend_after(&mut reply, &[vec![&rest[done..*at]], text.slices()].concat(), 0);
+        done = *at;
+    }
+    reply.extend_from_slice(&rest[done..]);
+    reply
+}
+
+/// Encodes a template: the record, whose last reply lacks its quotes, and then a string for each of them.
+pub(crate) fn template(record: &[u8], quotes: &[Quote], inserts: &[Insert]) -> Vec<u8> {
+    let mut out = MAGIC.to_vec();
+    push_string(&mut out, record);
+    for (Quote { db, key, .. }, Insert { at, len, .. }) in quotes.iter().zip(inserts) {
+        let mut numbers = Vec::new();
+        [db, at, len].iter().for_each(|number| push_number(&mut numbers, **number as u64));
+        push_string(&mut out, &[&numbers[..], key].concat());
+    }
     out
 }
 
@@ -49,26 +102,39 @@ pub fn template_in<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
     args.get(1)?.strip_prefix(MAGIC).filter(|_| args.len() == 2 && args.is(0, "ping"))
 }
 
-/// The record that a template stands for. `read` appends the string that a database has under a key. `None` if that is not the master's.
+/// A template's record, and what belongs in its last reply.
+pub(crate) struct Filled {
+    pub session: u64,
+    pub record: Vec<u8>,
+    pub inserts: Vec<Insert>,
+}
+
+/// `read` gives the string that a database has under a key. `None` if one is missing or has another length, or the template is malformed.
 pub(crate) fn fill(
     template: &[u8],
-    mut read: impl FnMut(usize, &[u8], &mut Vec<u8>),
-) -> Option<Vec<u8>> {
-    let (mut parts, mut record) = (Strings(template), Vec::new());
-    loop {
-        record.extend_from_slice(parts.next()?);
-        if parts.0.is_empty() {
-            return Some(record);
-        }
-        let (mut quote, start) = (parts.next()?, record.len());
-        let (db, expected) = (take_number(&mut quote)?, take_number(&mut quote)?);
-        read(db.try_into().ok()?, quote, &mut record);
-        (checksum(&record[start..]) == expected).then_some(())?;
+    mut read: impl FnMut(usize, &[u8]) -> Option<Text>,
+) -> Option<Filled> {
+    let mut parts = Strings(template);
+    let record = parts.next()?;
+    let Record::Replies { id: session, replies, .. } = Record::decode(record)? else { return None };
+    let (mut places, mut inserts) = (0..=replies.last()?.len(), Vec::new());
+    for mut quote in parts {
+        let mut number = || usize::try_from(take_number(&mut quote)?).ok();
+        let (db, at, len) = (number()?, number()?, number()?);
+        let insert = Insert::new(at, read(db, quote)?);
+        (places.contains(&at) && insert.len == len).then_some(())?;
+        places = at..=*places.end();
+        inserts.push(insert);
     }
+    Some(Filled { session, record: record.to_vec(), inserts })
 }
 
 pub(crate) fn fuzz(data: &[u8]) {
-    fill(data, |_, key, out| out.extend_from_slice(key));
+    let Some(filled) = fill(data, |_, key| Some(copied(key))) else { return };
+    let Some(Record::Replies { replies, .. }) = Record::decode(&filled.record) else {
+        unreachable!()
+    };
+    join(replies.last().expect("a template has a reply"), filled.inserts.iter());
 }
 
 #[cfg(test)]
@@ -76,18 +142,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_template_is_filled_only_with_the_masters_strings() {
-        let quote = |db, key: &[u8], place| Quote { db, key: key.into(), place };
-        let record = b"head<one,other>";
-        let made = template(record, 4, &[quote(0, b"a", 1..4), quote(300, b"", 5..10)]);
-        let filled = |second: &[u8]| {
-            fill(&made[MAGIC.len()..], |db, key, out| match (db, key) {
-                (0, b"a") => out.extend_from_slice(b"one"),
-                (300, b"") => out.extend_from_slice(second),
-                _ => {}
-            })
+    fn a_template_is_filled_only_with_strings_that_fit() {
+        let text = copied;
+        let quote =
+            |db, key: &[u8], at, value| Quote { db, key: key.into(), at, text: text(value) };
+        let (reply, quotes) =
+            (b"<one,other>", [quote(0, b"a", 1, b"one"), quote(300, b"", 5, b"other")]);
+        let ((rest, inserts), mut replies) = (cut(reply, &quotes), Vec::new());
+        push_string(&mut replies, &rest);
+        let record =
+            Record::Replies { id: 7, answered: 0, first: 1, replies: Strings(&replies) }.to_vec();
+        let made = template(&record, &quotes, &inserts);
+        let filled = |second: Option<&[u8]>| {
+            let read = |db, key: &[u8]| {
+                if (db, key) == (0, b"a") { Some(text(b"one")) } else { second.map(text) }
+            };
+            fill(&made[MAGIC.len()..], read).map(|it| join(&rest, it.inserts.iter()))
         };
-        assert_eq!(filled(b"other").as_deref(), Some(&record[..]));
-        assert_eq!([filled(b"Other"), filled(b"")], [None, None]);
+        assert_eq!((&rest[..], filled(Some(b"other"))), (&b"<,>"[..], Some(reply.to_vec())));
+        assert_eq!([filled(Some(b"longer")), filled(None)], [None, None]);
     }
 }

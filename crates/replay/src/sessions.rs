@@ -94,7 +94,7 @@ impl Replay {
         } else {
             let count = entry.replies.end() - entry.replies.first;
             out.array(count as usize);
-            entry.replies.iter().for_each(|reply| out.bulk(reply));
+            entry.replies.whole().for_each(|reply| out.bulk(&reply));
             table.counts.resumes += 1;
             table.counts.recovered_replies += count;
             return Ok(position);

@@ -1,5 +1,6 @@
 //! Records and messages in the master's stream, on their way into a replica's table.
 
+use crate::quotes::{Filled, Text};
 use crate::record::MAGIC;
 use crate::{HELLO_CHANNEL, Host, Replay};
 use resp::{Args, Batch};
@@ -14,7 +15,7 @@ pub const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 enum Arrival {
     Record,
     /// A record that a [template](crate::quotes) has stood for. It replaces the next one.
-    Filled(Vec<u8>),
+    Filled(Box<Filled>),
     Message,
     /// Bytes that a restarted master sends in place of records and messages that its AOF does not hold.
     Filler,
@@ -52,10 +53,14 @@ impl Arrivals {
         }
     }
 
-    /// Takes a template, before the write that follows it has run. `read` appends the string that a database has under a key.
-    pub fn note_template(&mut self, template: &[u8], read: impl FnMut(usize, &[u8], &mut Vec<u8>)) {
+    /// Takes a template, before the write that follows it has run. `read` gives the string that a database has under a key.
+    pub fn note_template(
+        &mut self,
+        template: &[u8],
+        read: impl FnMut(usize, &[u8]) -> Option<Text>,
+    ) {
         let record = crate::quotes::fill(template, read);
-        self.0.extend(record.map(|record| (Arrival::Filled(record), 0..0)));
+        self.0.extend(record.map(|record| (Arrival::Filled(record.into()), 0..0)));
     }
 
     /// Takes bytes that stand in for lost records.
@@ -96,7 +101,10 @@ impl Replay {
         for (arrival, place) in &arrivals.0 {
             match arrival {
                 Arrival::Record => table.apply(&bytes.as_ref()[place.clone()], ring_bytes),
-                Arrival::Filled(record) => table.apply(record, ring_bytes),
+                Arrival::Filled(filled) => {
+                    table.apply(&filled.record, ring_bytes);
+                    table.edit_replies(filled.session, |replies| replies.insert(&filled.inserts));
+                }
                 Arrival::Message => table.ring.push(&bytes.as_ref()[place.clone()], ring_bytes),
                 Arrival::Filler => table.clear(),
             }

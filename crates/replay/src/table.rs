@@ -2,8 +2,10 @@
 
 use crate::grant::Grant;
 use crate::messages::{Listener, Ring};
+use crate::quotes::{self, Insert};
 use crate::record::{Record, Strings, push_string};
 use crate::shares::Shares;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::MonoMs;
 
@@ -19,8 +21,10 @@ pub(crate) struct Replies {
     /// The number of the first one.
     pub first: u64,
     count: u64,
-    /// As [`Strings`].
+    /// As [`Strings`], without the long strings that they quote.
     encoded: Vec<u8>,
+    /// Those strings, each with the number of its reply.
+    inserts: Vec<(u64, Insert)>,
 }
 
 impl Replies {
@@ -30,9 +34,25 @@ impl Replies {
     }
 
     pub fn bytes(&self) -> usize {
-        self.encoded.len()
+        self.encoded.len() + self.inserts.iter().map(|it| it.1.len).sum::<usize>()
     }
 
+    /// The replies with the strings that they quote.
+    pub fn whole(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
+        self.iter().zip(self.first..).map(|(rest, number)| {
+            let mut inserts =
+                self.inserts.iter().filter(|it| it.0 == number).map(|it| &it.1).peekable();
+            if inserts.peek().is_some() { quotes::join(rest, inserts).into() } else { rest.into() }
+        })
+    }
+
+    /// Adds the strings that the last reply quotes.
+    pub fn insert(&mut self, inserts: &[Insert]) {
+        let number = self.end() - 1;
+        self.inserts.extend(inserts.iter().map(|it| (number, it.clone())));
+    }
+
+    /// The replies without those strings.
     pub fn iter(&self) -> Strings<'_> {
         Strings(&self.encoded)
     }
@@ -55,6 +75,7 @@ impl Replies {
     pub fn restart(&mut self, first: u64) {
         (self.first, self.count) = (first, 0);
         self.encoded.clear();
+        self.inserts.clear();
         if self.encoded.capacity() > 4 * IDLE_BYTES {
             self.encoded.shrink_to(IDLE_BYTES);
         }
@@ -72,6 +93,7 @@ impl Replies {
             self.restart(number);
         } else if number > self.first {
             self.encoded.drain(..self.offset_of(number));
+            self.inserts.retain(|it| it.0 >= number);
             (self.first, self.count) = (number, self.end() - number);
         }
     }
@@ -233,7 +255,9 @@ impl Table {
     pub fn image(&self) -> Vec<u8> {
         let (mut out, mut scratch) = (Record::Image { records: Strings(&[]) }.to_vec(), Vec::new());
         for (&id, entry) in &self.sessions {
-            let (first, replies) = (entry.replies.first, entry.replies.iter());
+            let mut whole = Vec::new();
+            entry.replies.whole().for_each(|reply| push_string(&mut whole, &reply));
+            let (first, replies) = (entry.replies.first, Strings(&whole));
             for record in [
                 Some(Record::Open { id, keep_ms: entry.keep_ms, user: &entry.user }),
                 Some(Record::Replies { id, answered: 0, first, replies }),

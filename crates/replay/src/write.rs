@@ -2,7 +2,7 @@
 
 use crate::grant::{Grant, Pass};
 use crate::numbering::{NO_SESSION, Numbering, Slip};
-use crate::quotes::{self, Quote};
+use crate::quotes::{self, Insert, Quote};
 use crate::record::{self, Record, Strings, push_string};
 use crate::table::{Entry, Table};
 use crate::{Flaw, Host, Replay, part};
@@ -34,6 +34,8 @@ pub struct PendingReplies {
     /// Where the reply of the running write begins, and what it quotes.
     reply_start: Option<ReplyMark>,
     quotes: Vec<Quote>,
+    /// What the payload lacks of that reply.
+    inserts: Vec<Insert>,
 }
 
 impl PendingReplies {
@@ -41,9 +43,7 @@ impl PendingReplies {
     #[inline]
     pub fn set_reply_start(&mut self, mark: Option<ReplyMark>) {
         self.reply_start = mark;
-        if mark.is_some() {
-            self.quotes.clear();
-        }
+        self.quotes.clear();
     }
 
     /// `None` unless a numbered write is running.
@@ -65,9 +65,10 @@ impl PendingReplies {
     /// Forgets the record.
     #[inline]
     pub fn clear(&mut self) {
-        if self.slip.take().is_some() && self.payload.capacity() > KEPT_BYTES {
+        if self.slip.take().is_some() && self.command.capacity() > KEPT_BYTES {
             *self = PendingReplies::default();
         }
+        self.inserts.clear();
     }
 
     /// `kept` has the carried replies from a number on, and the write's own. Without them the record only says that it has run.
@@ -78,17 +79,19 @@ impl PendingReplies {
         Record::Replies { id, answered, first, replies: Strings(&[]) }.encode(&mut self.payload);
         (self.slip, self.first, self.start) = (Some(slip), first, self.payload.len());
         self.command.clear();
+        self.inserts.clear();
         let Some((_, carried, own)) = kept else {
-            self.quotes.clear();
             return record::carry(&mut self.command, &self.payload);
         };
         self.payload.extend_from_slice(carried.0);
-        push_string(&mut self.payload, own);
         if self.quotes.is_empty() {
+            push_string(&mut self.payload, own);
             return record::carry(&mut self.command, &self.payload);
         }
-        let template =
-            quotes::template(&self.payload, self.payload.len() - own.len(), &self.quotes);
+        let rest;
+        (rest, self.inserts) = quotes::cut(own, &self.quotes);
+        push_string(&mut self.payload, &rest);
+        let template = quotes::template(&self.payload, &self.quotes, &self.inserts);
         record::carry(&mut self.command, &template);
         let has_run = Record::Replies { id, answered, first: number + 1, replies: Strings(&[]) };
         record::carry(&mut self.command, &has_run.to_vec());
@@ -169,7 +172,7 @@ impl Replay {
         }
         let mut parts = SmallVec::<[Part<'_>; 4]>::new();
         if !replies.is_empty() && host.log().wants_stream() && !self.has_flaw(Flaw::NoRecord) {
-            let count = 1 + u32::from(!replies.quotes.is_empty());
+            let count = 1 + u32::from(!replies.inserts.is_empty());
             parts.push(Part { count, ..part(&replies.command) });
         }
         parts.extend_from_slice(effects);
@@ -195,7 +198,9 @@ impl Table {
         replies.drop_before(slip.answered + 1);
         let others = *reply_bytes - counted;
         if let Some(pending) = pending {
-            let (own, added, limit) = (replies.bytes(), pending.replies().0.len(), pending.limit);
+            let quoted: usize = pending.inserts.iter().map(|it| it.len).sum();
+            let (own, added, limit) =
+                (replies.bytes(), pending.replies().0.len() + quoted, pending.limit);
             if own + added > ALLOWANCE_BYTES {
                 shares.resize(user, std::mem::replace(&mut counted, own), own);
                 if own + added > limit / 4 || added > shares.free_bytes(user, others + own, limit) {
@@ -203,6 +208,9 @@ impl Table {
                 }
             }
             replies.extend(pending.first, pending.replies());
+            if !pending.inserts.is_empty() {
+                replies.insert(&pending.inserts);
+            }
         }
         shares.resize(user, counted, replies.bytes());
         *reply_bytes = others + replies.bytes();

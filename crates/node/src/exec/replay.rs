@@ -59,18 +59,20 @@ pub(crate) fn conclude(
     Write { permit, dirty }: Write,
     reply: Option<&[u8]>,
 ) {
-    worker.record.replies.set_reply_start(None);
     // Without a log, a change that counts as no key's, such as a new function, leaves no trace.
     let has_effect = worker.has_published
         || !worker.record.is_empty()
         || worker.stats.dirty.load(Relaxed) != dirty
         || (!node.records() && reply.is_some_and(|reply| !is_refusal(reply)));
-    let Some(reply) = reply.filter(|_| has_effect) else {
-        return node.routed.replay.cancel(permit);
-    };
-    let fits = |bytes| node.memory.has_memory_for(bytes);
-    let limit = worker.settings.config.replay_max_bytes as usize;
-    permit.store(numbering, reply, limit, fits, &mut worker.record.replies);
+    match reply.filter(|_| has_effect) {
+        Some(reply) => {
+            let fits = |bytes| node.memory.has_memory_for(bytes);
+            let limit = worker.settings.config.replay_max_bytes as usize;
+            permit.store(numbering, reply, limit, fits, &mut worker.record.replies);
+        }
+        None => node.routed.replay.cancel(permit),
+    }
+    worker.record.replies.set_reply_start(None);
 }
 
 /// Whether a message that this node logs, or gets from its master, passes through the ring if there is one.

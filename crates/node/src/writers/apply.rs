@@ -320,7 +320,7 @@ impl StreamApplier {
                 return Next::Continue;
             }
             if let Some(template) = ::replay::template_in(&args) {
-                let read = |db, key: &[u8], out: &mut _| replay::quotes::read(node, db, key, out);
+                let read = |db, key: &[u8]| replay::quotes::read(node, db, key);
                 worker.applied.for_routers.note_template(template, read);
                 return Next::Continue;
             }

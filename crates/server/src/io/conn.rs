@@ -264,10 +264,10 @@ impl Conn {
             return Flush::Done;
         }
         let copied_max = if self.routed.is_some() { runtime::channel::WINDOW } else { COPIED_MAX };
-        if buffer.len() > copied_max && self.output.is_empty() {
+        if buffer.len() > copied_max && self.output.takes_owned() {
             buffer.shrink_to_fit();
             self.output.append_owned(std::mem::take(buffer));
-            return self.flush();
+            return if self.output.is_gated() { Flush::Pending } else { self.flush() };
         }
         let sent = self.send(buffer);
         if buffer.len() > COPIED_MAX {

@@ -119,9 +119,20 @@ impl ReplyQueue {
         }
     }
 
-    /// As [`ReplyQueue::append`], without a copy if the queue is empty.
+    /// Whether [`ReplyQueue::append_owned`] needs no copy: the queue is empty, or nothing waits at its last gate yet.
+    pub fn takes_owned(&self) -> bool {
+        self.gated.back().map_or(self.is_empty(), |last| last.bytes.is_empty())
+    }
+
+    /// As [`ReplyQueue::append`], without a copy if it [`ReplyQueue::takes_owned`].
     pub fn append_owned(&mut self, bytes: Vec<u8>) {
-        if self.is_empty() { self.ready = bytes } else { self.append(&bytes) }
+        if !self.takes_owned() {
+            return self.append(&bytes);
+        }
+        let Some(last) = self.gated.back_mut() else { return self.ready = bytes };
+        self.reply_segments += usize::from(!std::mem::replace(&mut last.has_replies, true));
+        self.gated_bytes += bytes.len();
+        last.bytes = bytes;
     }
 
     /// Appends a push that waits for `needs`.

@@ -2,9 +2,10 @@
 
 use crate::{CommandRef, Node, Worker};
 use keyspace::{Keys, StripeMask};
-use replay::Quote;
+use replay::{Quote, Text, copied};
 use resp::{Args, Reply, ReplyMark};
-use structures::ValueRef;
+use std::sync::Arc;
+use structures::{Entry, StrRef, ValueRef};
 
 /// Where a command began.
 #[derive(Clone, Copy)]
@@ -33,22 +34,25 @@ pub(crate) fn note(
     else {
         return;
     };
-    let end = reply.len_since(request);
-    let place = end - reply.len_since(start.reply) + head + 1..end - 2;
-    worker.record.replies.quote(Quote { db: keys.db, key: args.at(1).into(), place });
+    let own = reply.since(start.reply);
+    let at = reply.len_since(request) - own.len() + head + 1;
+    let is_unchanged = matches!(command.spec.name, "get" | "getex");
+    let text = keys.view(args.at(1)).filter(|_| is_unchanged).and_then(text_of);
+    let text = text.unwrap_or_else(|| copied(&own[head + 1..own.len() - 2]));
+    worker.record.replies.quote(Quote { db: keys.db, key: args.at(1).into(), at, text });
 }
 
-/// Appends the string under a key, even if it has expired. The caller holds no stripe.
-pub(crate) fn read(node: &Node, db: usize, key: &[u8], out: &mut Vec<u8>) {
-    let place = node.keyspace.place_of(key);
-    if db >= node.keyspace.databases() {
-        return;
-    }
+/// The string under a key, even if it has expired. The caller holds no stripe.
+pub(crate) fn read(node: &Node, db: usize, key: &[u8]) -> Option<Text> {
+    let place = Some(node.keyspace.place_of(key)).filter(|_| db < node.keyspace.databases())?;
     let mut held = node.keyspace.hold(StripeMask::of(place.stripe));
-    let entry = held.stripe(place.stripe).db(db).table().get(place.hash, key);
-    if let Some(ValueRef::Str(text)) = entry.map(|it| it.value()) {
-        // What follows the string in a record is usually short.
-        out.reserve(text.len() + 256);
-        text.push_to(out);
+    text_of(held.stripe(place.stripe).db(db).table().get(place.hash, key)?)
+}
+
+fn text_of(entry: &Entry) -> Option<Text> {
+    match entry.value() {
+        ValueRef::Str(text @ StrRef::Int(_)) => Some(text.with(copied)),
+        ValueRef::Str(_) => Some(Arc::new(entry.clone())),
+        _ => None,
     }
 }
