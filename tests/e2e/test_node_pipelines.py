@@ -1,4 +1,4 @@
-"""Pipelines on port 6379 whose requests depend on the outcome of a blocking command or a WATCH, and writes with long replies."""
+"""Pipelines on port 6379 that depend on a blocking command or a WATCH, and writes with long replies."""
 
 import threading
 

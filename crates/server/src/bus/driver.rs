@@ -17,7 +17,7 @@ use os::mpsc::{Receiver, Sender};
 use os::time::Duration;
 use runtime::links::{ConnectError, Links, Seen, conn_of};
 use runtime::state_file::Writer;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
@@ -336,9 +336,26 @@ impl Driver {
 
     // ---- what is to be done --------------------------------------------------------------
 
+    /// Messages that follow each other leave in one write for each connection, before any other output is carried out.
     fn carry_out(&mut self, node: &Node) {
+        let mut gathered = BTreeMap::<u64, Vec<u8>>::new();
         while let Some(output) = node.slots.next_cluster_output() {
+            if let Output::Send { conn, bytes } = &output
+                && let batch = gathered.entry(conn.0).or_default()
+                && batch.len() + bytes.len() <= READ_BYTES
+            {
+                batch.extend_from_slice(bytes);
+                continue;
+            }
+            self.send_each(node, std::mem::take(&mut gathered));
             self.act(node, output);
+        }
+        self.send_each(node, gathered);
+    }
+
+    fn send_each(&mut self, node: &Node, batches: BTreeMap<u64, Vec<u8>>) {
+        for (conn, bytes) in batches.iter().filter(|(_, bytes)| !bytes.is_empty()) {
+            self.send(node, *conn, bytes);
         }
     }
 
