@@ -1,11 +1,13 @@
 //! Machines of `redoubt node` on free ports of the loopback interface.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::bench::{TIMEOUT, retry};
+use crate::paths;
 use crate::server::{Program, Server, free_port};
 use crate::wire::Client;
 
@@ -109,5 +111,27 @@ impl Machines {
                 .context("no master")
         });
         master.with_context(|| self.servers[0].log_tail())
+    }
+
+    /// Waits until the group is healthy, and returns a master.
+    pub fn settle(&self) -> Result<usize> {
+        self.operate("status")?;
+        self.wait_whole()
+    }
+
+    /// Runs `redoubt group` until the group's state lets it succeed.
+    pub fn operate(&self, verb: &str) -> Result<()> {
+        retry(Duration::from_millis(200), || {
+            let mut command = Command::new(paths::redoubt_binary());
+            command
+                .arg("group")
+                .args(verb.split(' '))
+                .args(["--host", &self.address(0)])
+                .env_remove("REDOUBT_PASSWORD");
+            let output = command.output()?;
+            let text = [output.stdout, output.stderr].concat();
+            ensure!(output.status.success(), "group {verb}: {}", String::from_utf8_lossy(&text));
+            Ok(())
+        })
     }
 }

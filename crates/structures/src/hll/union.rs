@@ -13,7 +13,7 @@ const GROUPS: usize = REGISTERS / 4;
 type Planes = [[u8; GROUPS]; 4];
 
 /// The highest value of each register.
-pub struct Union(Box<Planes>);
+pub struct Union(pub(super) Box<Planes>);
 
 impl Default for Union {
     fn default() -> Union {

@@ -9,7 +9,6 @@ mod play;
 mod workloads;
 
 use std::collections::BTreeSet;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -67,11 +66,11 @@ impl Change {
         match self {
             Change::Nothing => {}
             Change::Kill => group.servers[master].kill(),
-            Change::Switchover => operate(
-                group,
-                &format!("switchover --to {}", group.address(group.replica_of(master)?)),
-            )?,
-            Change::Resize(shards) => operate(group, &format!("shards {shards} --yes"))?,
+            Change::Switchover => group.operate(&format!(
+                "switchover --to {}",
+                group.address(group.replica_of(master)?)
+            ))?,
+            Change::Resize(shards) => group.operate(&format!("shards {shards} --yes"))?,
             Change::Stop => {
                 group.servers[master].signal(Signal::TERM)?;
                 retry(Duration::from_millis(10), || {
@@ -122,7 +121,7 @@ impl Run<'_> {
             &[DIRECTIVES, spread.as_slice()].concat(),
             options.shards.map(usize::from),
         )?;
-        settle(&group)?;
+        group.settle()?;
         for server in [&redis, &group.servers[0]] {
             for line in conversations::SETUP {
                 server.client()?.expect_ok(&line.split(' ').collect::<Vec<_>>())?;
@@ -137,7 +136,7 @@ impl Run<'_> {
     }
 
     fn round(&mut self, round: u64, change: Change) -> Result<()> {
-        settle(&self.group)?;
+        self.group.settle()?;
         let (machines, masters) = (self.group.servers.len(), self.group.masters());
         let master = masters[self.prng.below(masters.len() as u64) as usize];
         for (at, feature) in (0..machines).zip(self.options.without.iter().cycle()) {
@@ -240,7 +239,7 @@ fn denials(mut client: Client) -> Result<BTreeSet<[String; 2]>> {
 
 /// A half-closed client's request must not run after it has been held for seconds.
 fn half_close_in_an_outage(group: &mut Machines) -> Result<()> {
-    let master = settle(group)?;
+    let master = group.settle()?;
     let (frozen, port) = ((master + 1) % 3, group.servers[(master + 2) % 3].port);
     let mut client = Client::connect(port, Duration::from_secs(30))?;
     client.expect_ok(&["INCR", "outage"])?;
@@ -253,35 +252,13 @@ fn half_close_in_an_outage(group: &mut Machines) -> Result<()> {
         client.read_or_eof().context("a half-closed client stays connected in an outage")?;
     group.servers[frozen].signal(Signal::CONT)?;
     group.start(master)?;
-    settle(group)?;
+    group.settle()?;
     let count = group.servers[frozen].client()?.expect_ok(&["INCR", "outage"])?;
     ensure!(
         reply.is_none() && count == Value::Int(2),
         "a half-closed client's old request was not dropped: it got {reply:?}, and the next INCR {count:?}"
     );
     Ok(())
-}
-
-/// Waits until the group is healthy, and returns a master.
-fn settle(group: &Machines) -> Result<usize> {
-    operate(group, "status")?;
-    group.wait_whole()
-}
-
-/// Runs `redoubt group` until the group's state lets it succeed.
-fn operate(group: &Machines, verb: &str) -> Result<()> {
-    retry(Duration::from_millis(200), || {
-        let mut command = Command::new(paths::redoubt_binary());
-        command
-            .arg("group")
-            .args(verb.split(' '))
-            .args(["--host", &group.address(0)])
-            .env_remove("REDOUBT_PASSWORD");
-        let output = command.output()?;
-        let text = [output.stdout, output.stderr].concat();
-        ensure!(output.status.success(), "group {verb}: {}", String::from_utf8_lossy(&text));
-        Ok(())
-    })
 }
 
 fn together<'a>(players: &mut [Player<'a>], play: impl Fn(&mut Player<'a>) + Copy + Send) {

@@ -31,7 +31,7 @@ pub const PEERS: [&str; 2] = ["redis-8.8", "valkey-9.1"];
 #[derive(Clone, clap::Args)]
 #[group(id = "peers")]
 pub struct Options {
-    /// Only these parts of `peers`, such as pipeline-16,cache,node, or of `width`: server,machine,group,shard,workers,tls,tools.
+    /// Only these parts of `peers`, such as pipeline-16,cache,node, or of `width`: server,machine,group,shard,workers,tls,tools,resize.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Only the loads of `width` whose family or line contains one of these texts.

@@ -43,7 +43,8 @@ pub fn run(run: &mut Run<'_>, sides: &[Side]) -> Result<()> {
                 let mut costs = vec![None; sides.len()];
                 for at in in_turn(round, sides.len()) {
                     let work = || {
-                        load(sides[at].port, count, round as u64).and_then(|_| settle(&sides[at]))
+                        load(sides[at].port, count, round as u64)?;
+                        settle(sides[at].port, sides[at].lagging_replicas)
                     };
                     costs[at] = Some(sides[at].cost(work)? / count as f64);
                 }
@@ -55,10 +56,10 @@ pub fn run(run: &mut Run<'_>, sides: &[Side]) -> Result<()> {
 }
 
 /// The replicas' work belongs to the turn.
-fn settle(side: &Side) -> Result<()> {
-    let mut client = Client::connect(side.port, TIMEOUT)?;
+pub fn settle(port: u16, replicas: usize) -> Result<()> {
+    let mut client = Client::connect(port, TIMEOUT)?;
     client.expect_ok(&["INCR", "turns"])?;
-    client.expect_ok(&["WAIT", &side.lagging_replicas.to_string(), "0"]).map(drop)
+    client.expect_ok(&["WAIT", &replicas.to_string(), "0"]).map(drop)
 }
 
 /// One server of each program, under redis-benchmark.

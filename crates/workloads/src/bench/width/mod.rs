@@ -6,6 +6,7 @@ mod applications;
 mod commands;
 mod crowd;
 mod list;
+mod resize;
 mod shapes;
 mod summary;
 mod tools;
@@ -35,6 +36,7 @@ enum Kind {
     Shape(Shape),
     Tls,
     Tools,
+    Resize,
 }
 
 const PARTS: &[Part] = &[
@@ -45,6 +47,7 @@ const PARTS: &[Part] = &[
     Part { name: "workers", what: Kind::Shape(Shape::Workers), targets: [1.4, 4.0] },
     Part { name: "tls", what: Kind::Tls, targets: [0.65, 1.5] },
     Part { name: "tools", what: Kind::Tools, targets: [0.8, 2.0] },
+    Part { name: "resize", what: Kind::Resize, targets: [0.8, 2.0] },
 ];
 
 /// The CPU microseconds of each program in one round, Redoubt first. `None` for a program that lacks the command.
@@ -149,6 +152,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
             Kind::Shape(shape) => run.shape(shape, &programs),
             Kind::Tls => applications::tls(&mut run, &programs),
             Kind::Tools => tools::run(&mut run, &programs),
+            Kind::Resize => resize::run(&mut run, &programs),
         }
         .context(part.name)?;
         run.refused.iter().for_each(|name| println!("  {}: refused {name}", part.name));

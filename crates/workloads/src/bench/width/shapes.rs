@@ -38,15 +38,19 @@ impl Side {
         Side::of(vec![server], 0, 0)
     }
 
-    /// The CPU microseconds of all servers during `work`.
     pub fn cost(&self, work: impl FnOnce() -> Result<()>) -> Result<f64> {
-        let total = || self.servers.iter().map(Server::run_micros).sum::<Result<f64>>();
-        let before = total()?;
-        work()?;
-        // The kernel books a thread's time when it goes to sleep.
-        std::thread::sleep(Duration::from_micros(300));
-        Ok(total()? - before)
+        cost(&self.servers, work)
     }
+}
+
+/// The CPU microseconds of all servers during `work`.
+pub fn cost(servers: &[Server], work: impl FnOnce() -> Result<()>) -> Result<f64> {
+    let total = || servers.iter().map(Server::run_micros).sum::<Result<f64>>();
+    let before = total()?;
+    work()?;
+    // The kernel books a thread's time when it goes to sleep.
+    std::thread::sleep(Duration::from_micros(300));
+    Ok(total()? - before)
 }
 
 impl Shape {
