@@ -249,7 +249,7 @@ mod tests {
         let mut rng = crate::Prng::new(1);
         let random = (0..100_000).map(|_| {
             let mantissa = rng.below(1 << 52) >> rng.below(52) << rng.below(52);
-            f64::from_bits((960 + rng.below(130)) << 52 | mantissa % (1 << 52))
+            f64::from_bits(((960 + rng.below(130)) << 52) | (mantissa % (1 << 52)))
         });
         for value in random.chain([1.0, 10.0, 1.0_f64.next_down()]).flat_map(|it| [it, -it]) {
             let (mut out, text) = (Vec::new(), format!("{value:.17}"));

@@ -65,7 +65,7 @@ fn registers_follow_a_model() {
             if round % 600 == 0 {
                 let mut union = Union::new();
                 union.merge(&sparse).unwrap();
-                assert_eq!(union.0[..], model[..]);
+                assert!((0..REGISTERS).all(|at| union.0[at % 4][at / 4] == model[at]));
                 let mut written = dense.clone();
                 written[HEADER..].fill(0);
                 union.write_to(&mut written, max).unwrap();
