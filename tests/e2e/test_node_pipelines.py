@@ -59,6 +59,31 @@ def test_nothing_overtakes_a_pop_that_blocks(world, shape):
     assert rest == [b"OK", b"OK", b"QUEUED", [3], None, b"OK", 1]
 
 
+def test_no_transaction_on_another_shard_overtakes_a_pop(world):
+    group = Group(world, "shards", "--spread", 0, shards=2).start()
+    client, producer = connect(group.machines[0]), connect(group.machines[1])
+    # Whichever shard has the list, some of these keys are on the other.
+    keys = [f"key{n}" for n in range(8)]
+    for key in keys:
+        pipeline(client, "DEL jobs")
+        client.send(b"".join(encode(*line.split()) for line in ["BLPOP jobs 0", "MULTI", f"INCR {key}", "EXEC"]))
+        assert is_silent(client) and pipeline(producer, f"INCR {key}", "RPUSH jobs a") == [1, 1]
+        assert [client.read() for _ in range(4)] == [[b"jobs", b"a"], b"OK", b"QUEUED", [2]]
+
+
+@shapes
+def test_a_pipeline_of_reads_is_answered_while_writes_are_paused(world, shape):
+    master, other, _ = Group(world, shape).start().members()
+    pipeline(producer := connect(master), "XADD events 1 a b")
+    reader = Raw(other.ip, other.port)
+    reader.socket.settimeout(SETTLE)
+    pipeline(reader, f"AUTH {PASSWORD}", "GET n")
+    pipeline(producer, "CLIENT PAUSE 600000 WRITE")
+    assert pipeline(reader, "WATCH n", "GET n", "UNWATCH", "XREAD BLOCK 0 STREAMS events 0", "GET n") == [
+        b"OK", None, b"OK", [[b"events", [[b"1-0", [b"a", b"b"]]]]], None,
+    ]
+
+
 @shapes
 def test_such_pipelines_run_once_through_changes_of_master(world, shape):
     group = Group(world, shape).start()

@@ -267,6 +267,22 @@ def test_a_script_whose_error_imitates_a_refusal_runs_once(world, over, replay):
         assert [connection.read() for _ in range(4)][-1] == [error, b"1"]
 
 
+def test_an_xread_in_a_pipeline_keeps_its_place(world):
+    site = Site(world)
+    reader, old = site.connect("XADD stream 1 old entry"), site.master
+    reader.send(encode("INCR", "n") + encode("XREAD", "BLOCK", 0, "STREAMS", "stream", "$"))
+    assert reader.read() == 1
+    old.wait_blocked()
+    # The router has the reply to its own question by the time it has answered this.
+    site.connect()
+    site.router.pause()
+    old.kill9()
+    new = site.group.wait_new_master(old, RECOVERY)
+    wait_until(lambda: new.cmd("XADD", "stream", 2, "new", "entry"), "the successor serves", RECOVERY)
+    site.router.resume()
+    assert reader.read() == [[b"stream", [[b"2-0", [b"new", b"entry"]]]]]
+
+
 def test_a_blocking_command_keeps_its_deadline(world):
     deployment = OverGroup(world)
     monitor, popper = deployment.replica.raw(RECOVERY), deployment.router.raw(RECOVERY)

@@ -159,7 +159,7 @@ unsafe impl<E: TableEntry + Send> Send for Table<E> {}
 // SAFETY: a shared table gives out only shared entries and changes nothing.
 unsafe impl<E: TableEntry + Sync> Sync for Table<E> {}
 
-/// The tag of a hash: its top byte, but never 0.
+/// The tag of a hash: its fourth byte, but never 0.
 #[inline]
 fn tag_of(hash: u64) -> u8 {
     // These bits are in the 32 that the index of slots keeps, and only a table of over 2^24 buckets uses any of them otherwise.

@@ -9,7 +9,7 @@
 use super::link::Link;
 use super::{Context, Session};
 use crate::command::{Command, Kind};
-use crate::replay::{self, NotRun};
+use crate::replay::{self, NotRun, Status};
 
 /// Why the requests after this one must not run if it does not.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,8 +68,12 @@ impl Session {
     /// Whether no barrier that runs alone holds up this request. A pop begins to block when its turn has come.
     #[inline]
     pub(super) fn has_turn(&mut self, cx: &Context, number: usize) -> bool {
-        if number > self.queue.numbers().start {
-            return !(self.queue[number].is_alone || self.queue[number - 1].is_alone);
+        let first = self.queue.numbers().start;
+        if number > first {
+            // A request in flight has had its turn, so no earlier one matters.
+            let mut earlier = (first..=number).rev().map(|number| &self.queue[number]);
+            let deciding = earlier.find(|it| it.is_alone || it.status() == Status::InFlight);
+            return !deciding.is_some_and(|it| it.is_alone);
         }
         let request = &mut self.queue[number];
         if request.is_alone && request.traits.barrier == Some(Barrier::Pop) {

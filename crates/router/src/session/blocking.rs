@@ -111,6 +111,7 @@ impl Blocking {
                 Some(id) => (words[argument], has_changed) = (id.into(), true),
                 None if may_ask => {
                     let key = &*words[argument - ids.len()];
+                    link.write_due_header();
                     if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
                         link.send_own(Setup::Ignore, &frame::command(["ASKING"]), 0);
                     }

@@ -213,13 +213,19 @@ impl Link {
     /// Gives a request its number, or 0 without a session. It has this many commands.
     #[inline]
     pub(super) fn number(&mut self, commands: usize, is_write: bool) -> u64 {
-        if self.needs_header && self.lease.is_some() {
-            self.write_header();
-        }
+        self.write_due_header();
         let Some(lease) = &mut self.lease else { return 0 };
         lease.has_written |= is_write;
         lease.next += commands as u64;
         lease.next - commands as u64
+    }
+
+    /// Tells the node which replies have arrived. After a refusal it runs no command on data until it knows that.
+    #[inline]
+    pub(super) fn write_due_header(&mut self) {
+        if self.needs_header && self.lease.is_some() {
+            self.write_header();
+        }
     }
 
     fn write_header(&mut self) {

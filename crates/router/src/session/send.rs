@@ -249,9 +249,7 @@ impl Session {
         }
         let is_ready = (self.links[at].is_ready() || self.may_follow_setup(number, at))
             && not_before.is_none_or(|time| self.is_due(cx, time));
-        let is_shared = traits.barrier.is_some() && !self.queue[number].is_alone;
-        let needs_lease =
-            (traits.is_write || is_shared) && self.links[at].lease.is_none() && !self.needs_login();
+        let needs_lease = traits.is_write && self.links[at].lease.is_none() && !self.needs_login();
         let (link, state) = (&mut self.links[at], &mut self.state);
         let mut may_ask = || self.alarm.is_due(cx, self.backoff.until);
         (is_ready
