@@ -17,6 +17,12 @@ pub fn encode(header: &Header, body: &Body) -> Vec<u8> {
     out
 }
 
+/// The two epochs in the header of an encoded PUBLISH or SPUBLISH. `None` for other messages.
+pub fn epochs_of_publish(message: &[u8]) -> Option<[u8; 16]> {
+    let is_publish = matches!(message.get(12..14)?, [0, 4 | 10]);
+    message.get(16..32).filter(|_| is_publish)?.try_into().ok()
+}
+
 fn body_bytes(body: &Body) -> usize {
     match body {
         Body::Heartbeat { gossip, extensions, .. } => {

@@ -36,7 +36,7 @@ mod report;
 use std::fmt;
 
 pub use decode::{Cutter, decode};
-pub use encode::encode;
+pub use encode::{encode, epochs_of_publish};
 pub(crate) use moves::MoveMessage;
 pub(crate) use report::Report;
 

@@ -336,11 +336,13 @@ impl Driver {
 
     // ---- what is to be done --------------------------------------------------------------
 
-    /// Messages that follow each other leave in one write for each connection, before any other output is carried out.
+    /// A run of published messages leaves in one write for each connection. They have the same epochs, so no older epoch follows a newer one.
     fn carry_out(&mut self, node: &Node) {
-        let mut gathered = BTreeMap::<u64, Vec<u8>>::new();
+        let (mut gathered, mut epochs) = (BTreeMap::<u64, Vec<u8>>::new(), None);
         while let Some(output) = node.slots.next_cluster_output() {
             if let Output::Send { conn, bytes } = &output
+                && let Some(own) = cluster::bus::epochs_of_publish(bytes)
+                && *epochs.get_or_insert(own) == own
                 && let batch = gathered.entry(conn.0).or_default()
                 && batch.len() + bytes.len() <= READ_BYTES
             {
@@ -348,6 +350,7 @@ impl Driver {
                 continue;
             }
             self.send_each(node, std::mem::take(&mut gathered));
+            epochs = None;
             self.act(node, output);
         }
         self.send_each(node, gathered);
