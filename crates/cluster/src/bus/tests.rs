@@ -4,7 +4,7 @@ use stdx::Prng;
 
 use super::{
     Beat, Body, BusError, Cutter, Extension, GOSSIP_BYTES, Gossip, HEADER_BYTES, Header, IpText,
-    Message, decode, encode,
+    Message, decode, encode, epochs_of_publish,
 };
 use crate::flags::Flags;
 use crate::id::NodeId;
@@ -83,6 +83,10 @@ fn messages_of_real_nodes_come_out_as_they_went_in() {
         let message = decode(bytes).expect("a real message");
         assert_eq!(&encode(&message.header, &message.body), bytes);
         kinds.insert(message.body.kind());
+        let Header { current_epoch, config_epoch, .. } = message.header;
+        let epochs = (u128::from(current_epoch) << 64) | u128::from(config_epoch);
+        let is_publish = matches!(message.body, Body::Publish { .. });
+        assert_eq!(epochs_of_publish(bytes), is_publish.then_some(epochs.to_be_bytes()));
         assert_eq!(message.header.bus_port - message.header.port, 100);
         if let Body::Heartbeat { extensions, .. } = &message.body {
             hostnames += extensions
