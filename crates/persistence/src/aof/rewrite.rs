@@ -12,8 +12,8 @@ use structures::{
     ValueRef,
 };
 
-/// Elements in one command. Source: redis 7.0 `server.h:AOF_REWRITE_ITEMS_PER_CMD`.
-const ITEMS: usize = 64;
+/// Elements in one command. It is more than a listpack holds by default, so a large value does not fill one first, in quadratic time.
+const ITEMS: usize = 1024;
 
 /// Appends the commands that make one key. `expire_at` is absolute, in milliseconds.
 pub fn encode_commands(out: &mut Vec<u8>, key: &[u8], value: ValueRef<'_>, expire_at: Option<i64>) {

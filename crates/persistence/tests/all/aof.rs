@@ -215,11 +215,11 @@ fn commands_of(value: ValueRef<'_>, expire_at: Option<i64>) -> Vec<Vec<String>> 
 fn values_become_commands() {
     let limits = Limits::default();
     let mut list = List::new();
-    (0..130).for_each(|n| list.push_back(n.to_string().as_bytes(), &limits));
+    (0..2050).for_each(|n| list.push_back(n.to_string().as_bytes(), &limits));
     let commands = commands_of(ValueRef::List(&list), Some(1234));
     let lens: Vec<usize> = commands.iter().map(Vec::len).collect();
-    assert_eq!(lens, [66, 66, 4, 3], "64 elements in a command");
-    assert_eq!(commands[2], ["RPUSH", "k", "128", "129"]);
+    assert_eq!(lens, [1026, 1026, 4, 3], "1024 elements in a command");
+    assert_eq!(commands[2], ["RPUSH", "k", "2048", "2049"]);
     assert_eq!(commands[3], ["PEXPIREAT", "k", "1234"]);
     let mut hash = Hash::new();
     hash.set(b"plain", b"1", &limits);
@@ -246,13 +246,13 @@ fn parts_become_whole_commands() {
     draft_commands_of_parts(&mut draft, &frame, &mut |_| {});
     assert!(frame.before.is_empty() && draft.bytes.is_empty());
     draft_commands_of_parts(&mut draft, &frame, &mut |add| {
-        (0..65).for_each(|n| {
+        (0..1025).for_each(|n| {
             add(Part::Field { field: b"f", value: b"v", time: (n == 3).then_some(99) })
         });
     });
     let (commands, end) = read(&[draft.bytes, frame.behind].concat());
     end.unwrap();
-    assert_eq!(commands[0].len(), 2 + 2 * 64);
+    assert_eq!(commands[0].len(), 2 + 2 * 1024);
     assert_eq!(commands[1], ["HPEXPIREAT", "k", "99", "FIELDS", "1", "f"]);
     assert_eq!(commands[2], ["HMSET", "k", "f", "v"]);
     assert_eq!(commands[3..], [["PEXPIREAT", "k", "1234"]]);
