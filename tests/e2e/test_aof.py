@@ -578,7 +578,7 @@ def test_full_disk(world, policy):
     assert persistence(node)["aof_last_write_status"] == "err"
     ballast.unlink()
     wait_until(lambda: persistence(node)["aof_last_write_status"] == "ok", "it recovers by itself")
-    assert "AOF write error looks solved" in node.log()
+    node.wait_log("AOF write error looks solved")
     assert other.command("SET", "after", "1") == b"OK"
     node.kill9()
     node.start()

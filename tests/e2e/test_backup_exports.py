@@ -8,8 +8,9 @@ import pytest
 
 from backup_support import RECOVERY, Archive
 from freeze_release import fill
+from files import rewrite
 from group_shapes import Group
-from harness import NEWER, PRODUCT, program, redoubt_binary, wait_until
+from harness import NEWER, PRODUCT, program, redoubt_binary
 from machine import tool
 from node_support import ENVIRONMENT, PASSWORD
 from stored import contents
@@ -121,8 +122,8 @@ def test_the_files_of_a_server_have_everything(world):
             assert {key for key, _ in lacking} == {"db0 i", "db0 renamed"}, "only the streams with IDMP differ"
             wrapped = b"MULTI\r\nXADD other IDMP p m 1-1 f v\r\nEXEC\r\n"
             assert b"IDMP" in call(redoubt_binary(), "cli", "-p", target.port, "--pipe", input=wrapped).stderr
-            source.cmd("BGREWRITEAOF")
-            wait_until(lambda: not (source.dir / "appendonlydir" / part.name).exists(), "the AOF is rewritten")
+            rewrite(source)
+            assert not (source.dir / "appendonlydir" / part.name).exists()
 
 
 @pytest.mark.parametrize("part", ["snapshot", "log"])

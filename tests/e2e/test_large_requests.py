@@ -55,8 +55,8 @@ def test_a_compressed_list_counts_by_its_full_size(world):
         assert client.command("COPY", "jobs", "copy") == 1
         assert lacks_memory(blocked.result())
     client.command("CONFIG", "SET", "list-compress-depth", 0)
-    assert lacks_memory(client.command("COPY", "jobs", "new"))
-    assert [client.command("LLEN", key) for key in ["jobs", "copy", "new"]] == [JOBS, JOBS, 0]
+    assert client.command("COPY", "jobs", "new") == 1, "a copy stays compressed"
+    assert [client.command("LLEN", key) for key in ["jobs", "copy", "new"]] == [JOBS] * 3
     pop_the_most(client, lambda count: client.command("LPOP", "jobs", count))
     assert cap.kills() == 0
 

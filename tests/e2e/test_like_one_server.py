@@ -17,6 +17,11 @@ def connect(machine, db=0):
     return connection
 
 
+def last_mset(entries):
+    """The machines' own logins are logged too, at any time."""
+    return next(entry[3] for entry in entries if entry[3][0] == "MSET")
+
+
 def test_the_logs_of_commands_name_keys_as_clients_do(world):
     group = Group(world, "shards", "--slowlog-log-slower-than", 0, "--commandlog-request-larger-than", 100).start()
     master, long_key = group.members()[0], "k" * 130
@@ -25,12 +30,12 @@ def test_the_logs_of_commands_name_keys_as_clients_do(world):
         assert ask("MSET", "a", "{redoubt-db3}value", long_key, 1) == b"OK"
         assert ask("EVAL", "return redis.call('GET', 'a')", 0) and ask("KEYS", "a*")
         mset = ["MSET", "a", "{redoubt-db3}value", "k" * 128 + "... (2 more bytes)", "1"]
-        assert text(ask("COMMANDLOG", "GET", 1, "large-request"))[0][3] == mset
+        assert last_mset(text(ask("COMMANDLOG", "GET", -1, "large-request"))) == mset
         logged = [entry[3] for entry in text(ask("SLOWLOG", "GET", -1))]
         assert mset in logged and ["GET", "a"] in logged and ["KEYS", "a*"] in logged
         assert not [word for words in logged for word in words if "{redoubt-" in word and "value" not in word]
     # The data port knows only the stored names.
-    assert master.at(master.data_port, "COMMANDLOG", "GET", 1, "large-request")[0][3][1] == "{redoubt-db3}a"
+    assert last_mset(master.at(master.data_port, "COMMANDLOG", "GET", -1, "large-request"))[1] == "{redoubt-db3}a"
 
 
 @pytest.mark.full
