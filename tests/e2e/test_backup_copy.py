@@ -384,3 +384,12 @@ def test_a_copied_password_ends_with_its_overlap(world):
     assert new.cmd("ACL", "USERS") == ["app", "default"]
     wait_until(lambda: "WRONGPASS" in str(new.at(new.port, "PING", login=["app", "old-secret"])), "its end", RECOVERY)
     assert new.at(new.port, "PING", login=["app", "new-secret"]) == "PONG"
+
+
+def test_a_key_that_appears_during_a_copy_is_not_brought_back_later(world):
+    source, target = world.server("redis", HOSTED), world.server(PRODUCT)
+    source.cmd("MSET", "session", "a", "other", "b")
+    copy(source, target, "--merge", meanwhile=lambda: target.cmd("SET", "session", "a"))
+    target.cmd("DEL", "session")
+    assert "0 keys." in copy(source, target, "--merge")
+    assert target.client().mget("session", "other") == [None, b"b"]

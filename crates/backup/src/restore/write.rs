@@ -184,14 +184,11 @@ impl Writer<'_> {
     /// Deals with keys of one database that clients have created since the plan was made. Jobs join the new ones.
     fn meet(&mut self, appeared: Vec<&Step<'_>>) -> Result<()> {
         let (state, plan) = (self.state, self.plan);
-        for &Step { ref item, role, stage, .. } in appeared {
-            if !role.is_shared() && role != Role::NumberedJob {
-                self.outcome.appeared.extend(
-                    (!matches!(role, Role::Transient | Role::Counter))
-                        .then(|| (item.place, item.name.into())),
-                );
-                continue;
-            }
+        let (joined, left): (Vec<_>, Vec<_>) = appeared
+            .into_iter()
+            .partition(|it| it.role.is_shared() || it.role == Role::NumberedJob);
+        self.leave(&left)?;
+        for &Step { ref item, role, stage, .. } in joined {
             let examiner = plan.examiner(state, true);
             let mut finding = examiner.all(self.pipeline, &[(item.clone(), true)])?.remove(0);
             ensure!(
@@ -211,6 +208,26 @@ impl Writer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Records keys that have appeared like those that the plan has found, so that no later run brings them back.
+    fn leave(&mut self, steps: &[&Step<'_>]) -> Result<()> {
+        let reported =
+            steps.iter().filter(|it| !matches!(it.role, Role::Transient | Role::Counter));
+        self.outcome.appeared.extend(reported.map(|it| (it.item.place, it.item.name.into())));
+        if steps.is_empty() || self.recorder.lifetime.is_none() {
+            return Ok(());
+        }
+        let items = Vec::from_iter(steps.iter().map(|it| (it.item.clone(), true)));
+        let findings = self.plan.examiner(self.state, true).all(self.pipeline, &items)?;
+        let mut notes = Notes::default();
+        for ((item, _), finding) in items.iter().zip(findings) {
+            // A later merge has to add the wanted elements.
+            if finding.wanted.is_empty() {
+                notes.of(self.pipeline, item)?.extend(finding.notes);
+            }
+        }
+        self.recorder.note(self.pipeline, self.state, &notes)
     }
 
     /// Writes whole keys of one database, and then records them.
