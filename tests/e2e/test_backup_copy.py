@@ -389,7 +389,8 @@ def test_a_copied_password_ends_with_its_overlap(world):
 def test_a_key_that_appears_during_a_copy_is_not_brought_back_later(world):
     source, target = world.server("redis", HOSTED), world.server(PRODUCT)
     source.cmd("MSET", "session", "a", "other", "b")
-    copy(source, target, "--merge", meanwhile=lambda: target.cmd("SET", "session", "a"))
+    output = copy(source, target, "--merge", status=1, meanwhile=lambda: target.cmd("SET", "session", "a"))
+    assert '"session" has appeared' in output
     target.cmd("DEL", "session")
     assert "0 keys." in copy(source, target, "--merge")
     assert target.client().mget("session", "other") == [None, b"b"]
