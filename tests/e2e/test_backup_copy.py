@@ -393,4 +393,4 @@ def test_a_key_that_appears_during_a_copy_is_not_brought_back_later(world):
     assert '"session" has appeared' in output
     target.cmd("DEL", "session")
     assert "0 keys." in copy(source, target, "--merge")
-    assert target.client().mget("session", "other") == [None, b"b"]
+    assert target.client().mget("session", "other") == [None, "b"]
