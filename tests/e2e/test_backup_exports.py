@@ -7,8 +7,8 @@ import subprocess
 import pytest
 
 from backup_support import RECOVERY, Archive
-from freeze_release import fill
 from files import rewrite
+from freeze_release import fill
 from group_shapes import Group
 from harness import NEWER, PRODUCT, program, redoubt_binary
 from machine import tool

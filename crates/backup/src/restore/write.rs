@@ -210,7 +210,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Records keys that have appeared like those that the plan has found, so that no later run brings them back.
+    /// Leaves keys that clients have created as they are, and records them, so that no later run brings them back.
     fn leave(&mut self, steps: &[&Step<'_>]) -> Result<()> {
         let reported =
             steps.iter().filter(|it| !matches!(it.role, Role::Transient | Role::Counter));
