@@ -175,7 +175,7 @@ def test_the_record_of_other_keys_and_many_new_ones_hide_no_earlier_copy(world, 
     for selection in first:
         copy(source, target, *selection)
     target.client(db=db).delete(*(f"session:{at}" for at in range(9)))
-    assert "as after an earlier run" in copy(source, target, "--merge", status=1)
+    assert "shows an earlier run" in copy(source, target, "--merge", status=1)
     assert target.client(db=db).keys("session:*") == ["session:9"]
 
 

@@ -7,6 +7,7 @@ import threading
 import pytest
 
 from backup_support import Archive, address, ask_all, contents, moment
+from group_shapes import Group
 from harness import PRODUCT, redoubt_binary, wait_until
 from test_backup_copy import HOSTED, copy, start
 from test_backup_restore import archived
@@ -249,6 +250,36 @@ def test_a_run_without_a_record_adds_deleted_keys_only_on_request(world, bring, 
     assert '"session:0" is missing' in bring(source, target, status=1) and target.cmd("DBSIZE") == 3
     bring(source, target, "--add-deleted")
     assert data(target) == data(source) and not records(target)
+
+
+@pytest.mark.parametrize("flush", ["FLUSHALL", "FLUSHDB"])
+def test_keys_that_were_all_deleted_return_only_after_a_flush(world, bring, flush):
+    source, target = world.server(PRODUCT), world.server(PRODUCT)
+    run(source, "MSET session:0 in session:1 in")
+    bring(source, target)
+    assert target.cmd("DEL", "session:0", "session:1") == 2
+    assert "shows an earlier run" in bring(source, target, status=1) and target.cmd("DBSIZE") == 0
+    run(target, flush)
+    bring(source, target)
+    assert data(target) == data(source)
+
+
+@pytest.mark.parametrize("shape", ["three", "shards"])
+def test_a_group_remembers_a_copy_through_a_change_of_master(world, shape):
+    source, other = world.server(PRODUCT), world.server(PRODUCT)
+    group = Group(world, shape).start()
+    master, target, _ = group.members()
+    run(source, "SET session in")
+    copy(address(source), target)
+    assert target.cmd("DEL", "session") == 1
+    master.stop()
+    assert target.cmd("INCR", "visits") == 1
+    assert "shows an earlier run" in copy(address(source), target, status=1)
+    run(other, "SET settings on")
+    copy(address(other), target)
+    assert target.cmd("FLUSHDB") == "OK"
+    copy(address(source), target)
+    assert target.cmd("KEYS", "*") == ["session"]
 
 
 def test_a_flush_is_undone_once_and_a_deletion_as_often_as_asked(world):

@@ -37,6 +37,8 @@ pub struct Changes {
 
 pub struct Live {
     pub servers: Servers,
+    /// A hash of its first master's address.
+    pub name: u64,
     is_cluster: bool,
     clock: Clock,
     /// Its expiry times are by the target's clock.
@@ -50,12 +52,14 @@ pub struct Live {
 
 impl Live {
     pub fn open(mut servers: Servers, target: Clock, skips_unsupported: bool) -> Result<Live> {
-        let (clock, is_cluster) = persist(&mut servers, "source", |pipeline| {
+        let (clock, is_cluster, name) = persist(&mut servers, "source", |pipeline| {
             let is_cluster = !pipeline.lanes[0].master.report.cluster.is_empty();
-            Ok((Clock::of(pipeline)?, is_cluster))
+            let name = origin(format_args!("{}", pipeline.lanes[0].master.address));
+            Ok((Clock::of(pipeline)?, is_cluster, name))
         })?;
         Ok(Live {
             servers,
+            name,
             is_cluster,
             clock,
             reader: Reader::new(target),

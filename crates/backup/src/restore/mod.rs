@@ -19,6 +19,7 @@ mod pipeline;
 mod plan;
 mod present;
 mod reader;
+mod receipt;
 mod record;
 mod room;
 mod staged;
@@ -297,7 +298,11 @@ impl Restore {
             ),
         };
         let (mode, adds_deleted) = (self.mode, self.adds_deleted);
-        let terms = Terms { mode, now, room, clocks, adds_deleted, is_resumed: false };
+        let source = match &self.source {
+            Source::Server(live) => live.name,
+            _ => state.origin,
+        };
+        let terms = Terms { source, mode, now, room, clocks, adds_deleted, is_resumed: false };
         let plan = persist(servers, "target", |pipeline| {
             let plan = Plan::make(pipeline, state, target, terms)?;
             let masters = pipeline.lanes.iter().map(|lane| lane.master.address.to_string());
@@ -323,6 +328,7 @@ impl Restore {
         let mut check =
             if let Source::Server(live) = &mut self.source { Some(Check::new(live)) } else { None };
         let (mut restarts, mut written_before) = (0, None);
+        let receipts = std::mem::take(&mut plan.receipts);
         let (recorder, has_jobs) = persist(servers, "target", |pipeline| {
             if let Some(before) = written_before.replace(outcome.written) {
                 restarts += usize::from(outcome.written > before);
@@ -339,6 +345,9 @@ impl Restore {
             if has_values {
                 writer.jobs()?;
                 check.iter_mut().try_for_each(|it| it.jobs(writer.pipeline, state, plan))?;
+            }
+            for lane in &mut writer.pipeline.lanes {
+                receipts.iter().try_for_each(|it| it.leave(lane))?;
             }
             Ok((writer.recorder, has_values))
         })?;

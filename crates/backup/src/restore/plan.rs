@@ -15,6 +15,7 @@ use super::digest::{self, Digest};
 use super::examine::{Conflict, Examiner, Finding};
 use super::naming::Companion;
 use super::pipeline::Pipeline;
+use super::receipt::Receipt;
 use super::record::{Lifetime, Name, Notes, Record, Recorder};
 use super::room::{Load, Room, check_room, check_values};
 use super::state::{Item, State, is_alive};
@@ -94,6 +95,8 @@ impl Entries {
 /// What a plan is made for.
 #[derive(Clone, Copy)]
 pub struct Terms {
+    /// Tells sources apart. Unlike [`State::origin`], it differs between running servers.
+    pub source: u64,
     pub mode: Mode,
     /// Keys that expire before this are left out.
     pub now: i64,
@@ -109,6 +112,7 @@ pub struct Plan<'a> {
     pub terms: Terms,
     pub record: Record,
     pub recorder: Recorder,
+    pub receipts: Vec<Receipt>,
     /// What the target has already.
     pub notes: Notes,
     /// By stage and database, without the [`Step::is_bulk`].
@@ -152,8 +156,8 @@ impl<'a> Plan<'a> {
         if has_known {
             plan.add_known(pipeline, state, target, &mut loads, &mut traces)?;
         }
-        let refuses = !terms.is_resumed && !terms.adds_deleted;
-        traces.check(pipeline, state, (&plan.record.digests, &mut plan.notes), refuses)?;
+        plan.receipts =
+            traces.check(pipeline, state, (&plan.record.digests, &mut plan.notes), terms)?;
         plan.steps.sort_by_key(|step| (step.stage, step.item.db));
         plan.missing = loads.iter().map(|load| load.missing.0).sum();
         plan.check(pipeline, state, &mut loads)?;
@@ -182,6 +186,7 @@ impl<'a> Plan<'a> {
             terms,
             record: Record::load(pipeline, state, records)?,
             recorder: Recorder::default(),
+            receipts: Vec::new(),
             notes: Notes::default(),
             steps: Vec::new(),
             present,
