@@ -1,4 +1,4 @@
-//! The two builds that tests run on, and the programs that come from them.
+//! The builds that tests run on, and the programs that come from them.
 //!
 //! Every selection of packages here includes the product with `os/sim`. All then resolve the same features, which `tidy` checks,
 //! so a profile compiles each library once.
@@ -13,13 +13,15 @@ use crate::{paths, run};
 /// The packages that the README's commands leave out. Their tests compute for minutes without optimisation, or they measure.
 const OPTIMISED_ONLY: [&str; 3] = ["membership", "sim", "workloads"];
 
-/// A profile of `Cargo.toml`. Both have debug assertions.
+/// A profile of `Cargo.toml`. All have debug assertions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Build {
     /// Unoptimised: what `cargo redoubt` runs.
     Dev,
     /// Optimised where code runs for each request or byte.
     Checked,
+    /// Optimised throughout. The full tier runs dozens of machines at once, whose unoptimised polling would starve them all.
+    Optimised,
 }
 
 impl Build {
@@ -27,6 +29,7 @@ impl Build {
         match self {
             Build::Dev => "dev",
             Build::Checked => "checked",
+            Build::Optimised => "sim",
         }
     }
 
@@ -36,7 +39,7 @@ impl Build {
         command.args(subcommand).args(["--locked", profile_flag, self.profile()]);
         let (selection, each) = match self {
             Build::Dev => ("--workspace", "--exclude"),
-            Build::Checked => ("--package=redoubt", "--package"),
+            Build::Checked | Build::Optimised => ("--package=redoubt", "--package"),
         };
         command.args([selection, "--features=os/sim"]);
         command.args(OPTIMISED_ONLY.iter().flat_map(|package| [each, package]));

@@ -50,7 +50,7 @@ impl Options {
 pub fn run(options: &Options) -> Result<(Counts, bool)> {
     install_tools()?;
     if options.against == "redoubt" {
-        parts::build_product(Tier::Full)?;
+        parts::build_product(if options.filter.is_some() { Tier::Quick } else { Tier::Full })?;
     }
     let mut command = pytest_with_peers(Tier::Full)?;
     match options.filter.as_deref() {

@@ -200,7 +200,12 @@ pub fn build_product(tier: Tier) -> Result<()> {
     if paths::given_binary().is_some() {
         return Ok(());
     }
-    let built = if tier == Tier::Core { Build::Dev } else { Build::Checked }.program("redoubt")?;
+    let build = match tier {
+        Tier::Core => Build::Dev,
+        Tier::Rest | Tier::Quick => Build::Checked,
+        Tier::Extra | Tier::Full => Build::Optimised,
+    };
+    let built = build.program("redoubt")?;
     // A copy, because later builds may replace cargo's file while tests start it.
     let directory = paths::target().join("under-test");
     let _ = std::fs::remove_dir_all(&directory);
