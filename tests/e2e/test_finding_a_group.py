@@ -31,7 +31,7 @@ def test_any_port_or_the_directory_will_do(world, has_shards):
         login, to = ({"REDOUBT_PASSWORD": PASSWORD}, ["--to"]) if len(way) == 1 else ({}, [])
         assert "on 3 machines" in tool("group", "status", *way, code=None, **login)
         assert "3 data node(s)" in tool("doctor", *way, code=None, **login)
-        tool("backup", "restore", old.dir / "dump.rdb", *to, *way, **login)
+        tool("backup", "restore", old.dir / "dump.rdb", "--add-deleted", *to, *way, **login)
         assert machine.at(machine.port, "GETDEL", "k") == "1"
     assert f"redoubt group status --dir {machine.data}" in tool("status", "--dir", machine.data, code=1)
     assert "either" in tool("doctor", f"{old.ip}:{old.port}", "--dir", machine.data, code=2)

@@ -146,6 +146,7 @@ LONG_SCRIPT = "local n = 0 for i = 1, 1e7 do n = n + i end return redis.call('IN
 
 
 @pytest.mark.full
+@pytest.mark.alone
 @pytest.mark.parametrize("shape", ["three", "shards"])
 @pytest.mark.parametrize("hardship", ["none", "quota", pytest.param("distance", marks=pytest.mark.root)])
 def test_a_healthy_group_stays_calm_under_load(world, shape, hardship):

@@ -272,6 +272,7 @@ def test_a_loss_is_accepted_and_confirmed(group):
 
 
 @pytest.mark.full
+@pytest.mark.alone
 @pytest.mark.parametrize("shape", ["three", "shards"])
 def test_doctor_passes_right_after_a_switchover(world, shape):
     group = Group(world, shape).start()

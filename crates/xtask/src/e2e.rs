@@ -64,7 +64,7 @@ pub fn run(options: &Options) -> Result<(Counts, bool)> {
 
 /// The tests of a tier, except those that have a part or a command of their own.
 pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
-    let apart = "upgrade or packages or lives or suites or arm";
+    let apart = "upgrade or packages or lives or suites or arm or alone";
     let markers = match tier {
         Tier::Core => "core and not full",
         Tier::Rest => "not core and not full",
@@ -72,7 +72,13 @@ pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
         Tier::Extra => &format!("full and not ({apart})"),
         Tier::Full => &format!("not ({apart})"),
     };
-    run_against(pytest_with_peers(tier)?.args(["-m", markers, "-n", workers(tier)]), "redoubt")
+    let run = |words: &[&str]| run_against(pytest_with_peers(tier)?.args(words), "redoubt");
+    let together = run(&["-m", markers, "-n", workers(tier)])?;
+    if !tier.is_long() {
+        return Ok(together);
+    }
+    let alone = run(&["-m", "alone"])?;
+    Ok((together.0.plus(alone.0), together.1 && alone.1))
 }
 
 /// The quick tier's tests, on another binary than the one under test.
