@@ -13,6 +13,7 @@ SEQUENTIAL = ("test_cluster_tools.py", "test_slot_moves.py")
 # Each of these may run nine machines or more. Three at once starve two cores, so they take turns.
 SHARDED_LIVES = "test_a_long_life[shards-"
 # These wait for half an hour, so a run would end late unless they start first.
+# They take turns too: side by side, their chords of 1,000 tasks exceed Celery's limit of a minute.
 LONGEST = "test_the_suite_passes_through_failovers[celery-"
 
 
@@ -20,8 +21,9 @@ class Scheduler(LoadScopeScheduling):
     """Hands out single tests, and SEQUENTIAL files whole. The pinned xdist and pytest ignore `xdist_group`."""
 
     def _split_scope(self, nodeid):
-        if SHARDED_LIVES in nodeid:
-            return SHARDED_LIVES
+        for scope in SHARDED_LIVES, LONGEST:
+            if scope in nodeid:
+                return scope
         file = nodeid.partition("::")[0]
         return file if file.endswith(SEQUENTIAL) else nodeid
 
