@@ -375,7 +375,7 @@ def test_django_and_celery(django, tmp_path):
     file.write_text(text.replace("    build: project\n    image: redoubt-django-example\n", f"    image: {tag}\n"))
     try:
         stack.compose("up", "-d")
-        web = re.search(r'"(\d+):8000"', file.read_text())[1]
+        web = stack.ports[8000]
 
         def page(path):
             try:
