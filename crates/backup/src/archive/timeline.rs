@@ -148,14 +148,18 @@ impl Index {
         Some(Point { time, parts, holders: table, is_exact, is_repeated })
     }
 
-    /// Whether a shard's master may have had a successor at the part's time. The follower finds that out from the successor's
-    /// history, unless that one has given slots away before the follower reached it. A replaced master takes no write.
+    /// Whether a shard's master may have had a successor at the part's time. A successor that continues the chain
+    /// shows when it took over. One with a chain of its own does not. A replaced master takes no write.
     fn may_be_replaced(&self, Part { chain, time, .. }: &Part<'_>) -> bool {
         let Some(last) = chain.claims.last() else { return false };
-        let later = self.chains.iter().filter(|it| it.start() > chain.end());
-        let mut firsts = later.filter_map(|it| it.claims.first());
+        let is_successor = |later: &Chain| {
+            let is_same_history = later.position.replid == chain.position.replid;
+            later.claims.first().is_some_and(|it| {
+                it.slots.overlaps(&last.slots) && !(is_same_history && it.slots.covers(&last.slots))
+            })
+        };
         chain.position.mark.is_none_or(|written| written < *time)
-            && firsts.any(|it| it.slots.overlaps(&last.slots) && !it.slots.covers(&last.slots))
+            && self.chains.iter().filter(|it| it.start() > chain.end()).any(is_successor)
     }
 
     /// The times at which [`Index::point`] may begin to give another kind of answer, ascending.
