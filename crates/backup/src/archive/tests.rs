@@ -393,12 +393,12 @@ fn a_master_that_was_cut_off_with_the_follower_makes_no_moment_exact() {
     assert_eq!(spans(&handed_over), [(100, 299, true), (300, 700, false)]);
 
     stale.position.mark = Some(400);
-    let later = [steady(2, (0, 39), [800, 900]), steady(3, (40, 49), [800, 900])];
     let mut forked = steady(2, (0, 49), [800, 900]);
     forked.position.replid = "another".into();
     let forked = index(vec![stale.clone(), steady(1, (50, 99), [100, 900]), forked]);
     assert_eq!(spans(&forked), [(100, 400, true), (401, 700, false), (800, 900, true)]);
 
+    let later = [steady(2, (0, 39), [800, 900]), steady(3, (40, 49), [800, 900])];
     let replaced = index([&[stale, steady(1, (50, 99), [100, 900])], &later[..]].concat());
     assert_eq!(spans(&replaced), [(100, 400, true), (401, 700, false), (800, 900, true)]);
 }
