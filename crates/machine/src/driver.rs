@@ -475,7 +475,7 @@ impl Driver {
                 log::warning(&format!("A state file is missing for the next start: {why}."));
                 exit_code = exit_code.max(1);
             }
-            failure.iter().for_each(|(why, _)| log::warning(&format!("Fatal error: {why}")));
+            failure.iter().for_each(|(why, _)| log::last_warning(&format!("Fatal error: {why}")));
             runtime::end(failure.map_or(exit_code, |(_, own)| own.max(exit_code)));
         };
         if runtime::spawn("shutdown", end.clone()).is_err() {

@@ -107,6 +107,14 @@ pub fn warning(text: &str) {
     write(WARNING, text);
 }
 
+/// Writes why the process ends. Threads that are still running add nothing, so this stays the last line.
+pub fn last_warning(text: &str) {
+    if HAS_WRITER.load(Ordering::Relaxed) {
+        QUEUE.reserve();
+    }
+    warning(text);
+}
+
 /// Writes one line, if its level is high enough. Line ends become spaces, and control characters that a terminal would obey `?`.
 pub fn write(level: u8, text: &str) {
     routine(level, Routine::Never, text);

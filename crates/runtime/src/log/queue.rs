@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 const BYTES_MAX: usize = 1 << 20;
@@ -32,6 +33,8 @@ struct State<T> {
     waited: Option<(Instant, Duration)>,
     /// The value of `written` when a flush last timed out.
     stalled_at: Option<u64>,
+    /// See [`Queue::reserve`].
+    reserved_for: Option<ThreadId>,
 }
 
 impl<T> Queue<T> {
@@ -44,6 +47,7 @@ impl<T> Queue<T> {
             dropped: 0,
             waited: None,
             stalled_at: None,
+            reserved_for: None,
         };
         Queue { state: Mutex::new(state), has_lines: Condvar::new(), has_written: Condvar::new() }
     }
@@ -52,8 +56,16 @@ impl<T> Queue<T> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// From now on, only the calling thread can add lines.
+    pub fn reserve(&self) {
+        self.lock().reserved_for = Some(std::thread::current().id());
+    }
+
     pub fn add(&self, to: T, line: &[u8]) {
         let mut state = self.lock();
+        if state.reserved_for.is_some_and(|id| id != std::thread::current().id()) {
+            return;
+        }
         while state.bytes + line.len() > BYTES_MAX
             && let Some((_, oldest)) = state.lines.pop_front()
         {
@@ -126,6 +138,19 @@ mod tests {
         let mut written = Vec::new();
         (0..4).for_each(|_| queue.write_next(|number, _, dropped| written.push((number, dropped))));
         assert_eq!(written, [(9997, 9996), (9998, 0), (9999, 0), (10_000, 0)]);
+    }
+
+    #[test]
+    fn no_other_thread_writes_after_the_last_line() {
+        let queue = Queue::new();
+        let add_elsewhere = |number| {
+            std::thread::scope(|scope| _ = scope.spawn(|| queue.add(number, b"line")));
+        };
+        add_elsewhere(1);
+        queue.reserve();
+        queue.add(2, b"last");
+        add_elsewhere(3);
+        assert_eq!(Vec::from_iter(queue.lock().lines.iter().map(|line| line.0)), [1, 2]);
     }
 
     #[test]
