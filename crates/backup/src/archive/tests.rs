@@ -385,6 +385,16 @@ fn a_founding_is_no_gap() {
 }
 
 #[test]
+fn the_idle_end_of_a_plain_groups_replaced_master_is_inexact() {
+    let mut index = index(vec![chain(0, 100, 700), chain(1, 800, 900)]);
+    index.chains[0].position.mark = Some(400);
+    index.source.group = Some("group".into());
+    assert_eq!(spans(&index), [(100, 700, true), (800, 900, true)], "the master has not changed");
+    index.chains[1].position.replid = "another".into();
+    assert_eq!(spans(&index), [(100, 400, true), (401, 700, false), (800, 900, true)]);
+}
+
+#[test]
 fn a_master_that_was_cut_off_with_the_follower_makes_no_moment_exact() {
     let steady = |serial, owned, times: [i64; 2]| shard(serial, &times.map(|at| (at, owned, None)));
     let mut stale = steady(0, (0, 49), [100, 700]);

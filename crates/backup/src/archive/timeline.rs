@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use serde::Serialize;
 
 use super::Record;
-use super::chain::{Chain, Snapshot};
+use super::chain::{Chain, Claim, Snapshot};
 use super::flushes::FlushEvent;
 use super::holders::{Evidence, has};
 use super::index::Index;
@@ -138,25 +138,28 @@ impl Index {
                 table.push((slot, parts));
                 is_exact &= is_certain;
             }
-            is_exact &= !parts.iter().any(|part| self.may_be_replaced(part));
         } else {
             parts.truncate(1);
             table.push((0, vec![0]));
         }
+        is_exact &= !parts.iter().any(|part| self.may_be_replaced(part));
         is_exact &= parts.iter().all(|part| part.time == time && !part.is_inexact());
         is_exact &= !parts.iter().any(|part| self.is_backdated(part.chain, time));
         Some(Point { time, parts, holders: table, is_exact, is_repeated })
     }
 
-    /// Whether a shard's master may have had a successor at the part's time. A successor that continues the chain
+    /// Whether a master may have had a successor at the part's time. A successor that continues the chain
     /// shows when it took over. One with a chain of its own does not. A replaced master takes no write.
     fn may_be_replaced(&self, Part { chain, time, .. }: &Part<'_>) -> bool {
-        let Some(last) = chain.claims.last() else { return false };
         let is_successor = |later: &Chain| {
             let is_same_history = later.position.replid == chain.position.replid;
-            later.claims.first().is_some_and(|it| {
-                it.slots.overlaps(&last.slots) && !(is_same_history && it.slots.covers(&last.slots))
-            })
+            match chain.claims.last().zip(later.claims.first()) {
+                Some((last, Claim { slots, .. })) => {
+                    slots.overlaps(&last.slots) && !(is_same_history && slots.covers(&last.slots))
+                }
+                // The times of other servers promise only what the follower had received.
+                None => !is_same_history && self.source.group.is_some(),
+            }
         };
         chain.position.mark.is_none_or(|written| written < *time)
             && self.chains.iter().filter(|it| it.start() > chain.end()).any(is_successor)
