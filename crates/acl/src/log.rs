@@ -15,6 +15,8 @@ pub enum Reason {
     Channel,
     /// A database.
     Database,
+    /// A client certificate that names no enabled user.
+    Certificate,
 }
 
 impl Reason {
@@ -26,6 +28,7 @@ impl Reason {
             Reason::Key => "key",
             Reason::Channel => "channel",
             Reason::Database => "database",
+            Reason::Certificate => "tls-cert",
         }
     }
 }

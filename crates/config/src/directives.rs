@@ -15,7 +15,7 @@ use crate::types::{
     LogLevel, MaxmemoryPolicy, MemoryOrPercent, MinCopies, NotifyFlags, OomScoreAdj,
     OutputBufferLimits, PropagationErrorBehavior, RdbVersionCheck, ReplDisklessLoad,
     ReplicationMode, SanitizeDumpPayload, SavePoint, ShutdownFlags, Supervised, SyslogFacility,
-    TlsAuthClients,
+    TlsAuthClients, TlsClientUser,
 };
 use crate::value::{Origin, Value};
 use crate::views::AnnounceViews;
@@ -384,6 +384,7 @@ directives! {
         tls_ca_cert_file: Text = "tls-ca-cert-file", UNSET, "", Runtime, VOLATILE, "Trusted certificates, one file.";
         tls_ca_cert_dir: Text = "tls-ca-cert-dir", UNSET, "", Runtime, VOLATILE, "Directory of trusted certificates; every file is read.";
         tls_auth_clients: TlsAuthClients = "tls-auth-clients", CHOICE, "yes", Runtime, 0, "Whether clients must present a certificate.";
+        tls_auth_clients_user: TlsClientUser = "tls-auth-clients-user", CHOICE, "off", Runtime, 0, "With `CN`, a client is logged in as the user that its certificate's common name names.";
         tls_replication: bool = "tls-replication", BOOL, "no", Runtime, 0, "TLS to the master, and between sentinels and nodes.";
         tls_cluster: bool = "tls-cluster", BOOL, "no", Runtime, 0, "TLS on the cluster bus.";
         tls_protocols: Text = "tls-protocols", UNSET, "", Runtime, 0, "Allowed versions out of `TLSv1.2 TLSv1.3`.";
@@ -642,7 +643,6 @@ directives! {
         tls_auto_reload_interval: u64 = "tls-auto-reload-interval", Kind::Time(Seconds, 0, INT), "0", Runtime, HIDDEN | NO_EFFECT, "Seconds between certificate reloads; use CONFIG SET `tls-cert-file` (Valkey).";
     }
     "Features of Redis 8 and Valkey that must be off" {
-        tls_auth_clients_user: Text = "tls-auth-clients-user", Kind::DefaultOnly, "off", Runtime, HIDDEN, "A client certificate does not select an ACL user; clients must send AUTH.";
         import_mode: Text = "import-mode", Kind::DefaultOnly, "no", Runtime, HIDDEN, "Expiry and eviction cannot be suspended on a master.";
         rdma_port: Text = "rdma-port", Kind::DefaultOnly, "0", Runtime, HIDDEN, "Clients must connect over TCP or a Unix socket.";
         cluster_announce_client_ipv4: Text = "cluster-announce-client-ipv4", Kind::DefaultOnly, "", Runtime, HIDDEN, "Give clients other addresses with `announce-view`.";

@@ -41,6 +41,6 @@ pub use types::{
     LogLevel, MaxmemoryPolicy, MemoryOrPercent, MinCopies, NotifyFlags, OomScoreAdj,
     OutputBufferLimit, OutputBufferLimits, PropagationErrorBehavior, RdbVersionCheck,
     ReplDisklessLoad, ReplicationMode, SanitizeDumpPayload, SavePoint, ShutdownFlags, Supervised,
-    SyslogFacility, TlsAuthClients,
+    SyslogFacility, TlsAuthClients, TlsClientUser,
 };
 pub use views::{AnnounceViews, Asker, ViewItem};

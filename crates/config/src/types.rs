@@ -169,6 +169,13 @@ choices! {
         /// Checked if sent.
         Optional = "optional",
     }
+    /// Which part of a client's certificate names its user (`tls-auth-clients-user`).
+    TlsClientUser {
+        /// None.
+        Off = "off",
+        /// The common name.
+        CommonName = "CN",
+    }
     /// Process supervision (`supervised`).
     Supervised {
         /// Stop once by SIGSTOP when ready.

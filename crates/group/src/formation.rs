@@ -16,6 +16,7 @@ mod joining;
 mod remarks;
 mod renewal;
 mod sharding;
+mod sites;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use crate::wire::{
     Request, Roster, Saved, Sharding, sentinel_id, show_id,
 };
 pub use archive::Archive;
+pub use sites::DISTANT_CARD_MS;
 pub use source::{Need, SourceKind, different_sources};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -166,6 +168,8 @@ pub struct Formation {
     is_loaded: bool,
     /// See [`Offer::starts_empty`].
     starts_empty: bool,
+    /// When [`Request::PrepareSwitch`] last came.
+    switch_asked_at: Option<MonoMs>,
 }
 
 impl Formation {
@@ -212,6 +216,7 @@ impl Formation {
             need: Need::Nothing,
             is_loaded: false,
             starts_empty: false,
+            switch_asked_at: None,
         };
         formation.show_secrets();
         formation.update_contacts();
@@ -221,6 +226,16 @@ impl Formation {
     /// What must be on disk.
     pub fn saved(&self) -> &Saved {
         &self.saved
+    }
+
+    /// Whether every machine of the group accepts TLS.
+    pub fn has_tls_everywhere(&self) -> bool {
+        self.saved.roster.is_some() && self.machines().iter().all(|it| it.has_tls)
+    }
+
+    /// Sets [`Local::tls_args`](crate::wire::Local::tls_args).
+    pub fn set_tls_args(&mut self, args: Vec<String>) {
+        self.saved.local.tls_args = args;
     }
 
     /// See [`Saved::valid_password`].
@@ -329,16 +344,16 @@ impl Formation {
         self.machines().iter().all(|it| it.id == self.me.id || self.card_of(it.id).is_some())
     }
 
-    /// Whether most active machines answer, counting this one.
+    /// Whether most machines of the active site answer, counting this one.
     pub fn hears_most(&self) -> bool {
-        let machines = self.machines();
-        let is_heard = |it: &&&Machine| it.id == self.me.id || self.card_of(it.id).is_some();
-        machines.iter().filter(is_heard).count() > machines.len() / 2
+        let is_heard = |it: &Machine| it.id == self.me.id || self.card_of(it.id).is_some();
+        self.saved.roster.as_ref().is_some_and(|it| it.is_majority(self.active_site(), is_heard))
     }
 
     /// The card of a member that is not absent.
     fn card_of(&self, id: Id) -> Option<&Card> {
-        self.heard.get(&id).filter(|(at, _)| self.now.since(*at) < ABSENT_MS).map(|(_, card)| card)
+        let (at, card) = self.heard.get(&id)?;
+        sites::is_recent(&self.me, card, self.now.since(*at)).then_some(card)
     }
 
     /// Takes news.
@@ -358,6 +373,9 @@ impl Formation {
                         card.me.host.clone_from(&at.host);
                     }
                     self.take_card(card);
+                } else {
+                    self.heard
+                        .retain(|_, (_, it)| it.me.site == self.me.site || it.me.address() != at);
                 }
                 // A machine that serves goes on without the older one, and remarks on it.
                 if answer == Answer::OlderRelease && !self.has_announced {
@@ -383,6 +401,7 @@ impl Formation {
             Input::Loaded => self.is_loaded = true,
             Input::Archive(found) => self.settings.archive = found,
             Input::Request(Request::StartEmpty) => self.starts_empty = true,
+            Input::Request(Request::PrepareSwitch) => self.switch_asked_at = Some(now),
             Input::Request(Request::ShardExchange(_) | Request::Order(_)) => {}
             Input::Request(Request::Amend(change)) => self.amend(&change),
             Input::Request(Request::Remove(id)) => {
@@ -450,13 +469,25 @@ impl Formation {
         self.follow_shards(&health);
         // The other machines' verdicts must not trail what a tool reads here.
         let standing = |it: &Health| {
-            (it.is_copy(), it.is_serving(), it.is_spare(), it.can_save(), it.voters, it.copies)
+            let standby = it.standby.map(|standby| (standby.keeps_up(), it.is_linked));
+            (
+                it.is_copy(),
+                it.is_serving(),
+                it.is_spare(),
+                it.can_save(),
+                it.voters,
+                it.copies,
+                standby,
+            )
         };
         self.version += u64::from(standing(&health) != standing(&self.health));
         (self.now, self.health) = (now, health);
         let (before, view) =
             ((self.saved.promise.clone(), self.saved.roster.clone()), self.view.clone());
         self.problems.clear();
+        if !self.is_standby() {
+            self.switch_asked_at = None;
+        }
         self.learn_host();
         self.update_contacts();
         if self.saved.roster.is_none() && self.refusal.is_none() {
@@ -495,7 +526,7 @@ impl Formation {
 
     fn update_contacts(&mut self) {
         let now = self.now;
-        self.heard.retain(|_, (at, _)| now.since(*at) < ABSENT_MS);
+        self.heard.retain(|_, (at, card)| sites::is_recent(&self.me, card, now.since(*at)));
         let mut wanted: Vec<Address> = self.resolved.values().flatten().cloned().collect();
         wanted.extend(self.saved.promise.iter().map(|(_, host, port)| Address::new(host, *port)));
         wanted.extend(
@@ -552,7 +583,8 @@ impl Formation {
             ));
             return;
         }
-        if let Err(why) = sharding::check_group(roster, self.settings.sharding.as_ref()) {
+        let checked = sharding::check_group(roster, self.settings.sharding.as_ref());
+        if let Err(why) = checked.and(self.check_own_site(roster)) {
             self.refusal = Some(why);
             return;
         }

@@ -10,6 +10,7 @@ mod password;
 mod remove;
 mod resize;
 mod set;
+mod site_switch;
 mod switchover;
 mod takeover;
 #[cfg(test)]
@@ -157,13 +158,17 @@ fn spread<T>(
     })
 }
 
+fn failover(view: &View, how: &str) -> Call {
+    Call::Sentinel(["SENTINEL", "FAILOVER", &view.roster.name, how].map(String::from).into())
+}
+
 /// SENTINEL FAILOVER, for another machine at each `attempt`.
 fn order_failover(view: &View, how: &str, attempt: &mut usize, until: &str) -> Step {
-    let words = ["SENTINEL", "FAILOVER", &view.roster.name, how].map(String::from);
-    let card = view.cards().nth(*attempt % view.cards().count().max(1));
+    let cards = || view.cards().filter(|card| !view.is_standby(&card.me));
+    let card = cards().nth(*attempt % cards().count().max(1));
     *attempt += 1;
     card.map_or(Step::NotYet("No machine answers.".into()), |it| {
-        Step::send(it.me.id, Call::Sentinel(words.into()), until)
+        Step::send(it.me.id, failover(view, how), until)
     })
 }
 

@@ -14,6 +14,7 @@ mod notes;
 mod placement;
 pub mod progress;
 mod redundancy;
+mod sites;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -25,7 +26,8 @@ pub use disks::has_slow_disk;
 pub(crate) use machine::CLOCK_SECS;
 pub use machine::{is_impaired, with_disk_error};
 pub use notes::old_secrets;
-pub use status::{Finding, Severity, State, Status};
+pub use sites::{show_lag, why_unsettled};
+pub use status::{Finding, Severity, StandbyStatus, State, Status};
 
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Code, Id, Summary};
@@ -42,7 +44,8 @@ pub fn summarize(view: &View, status: &Status) -> Summary {
 pub fn judge(view: &View) -> Status {
     let blocked = |why| Finding::failure(Code::Blocked, &format!("Blocked, {why}"));
     let mut findings = Vec::from_iter(why_blocked(view).map(blocked));
-    findings.extend(view.roster.active().flat_map(|it| machine::findings(view, it)));
+    findings.extend(view.machines().flat_map(|it| machine::findings(view, it)));
+    findings.extend(sites::findings(view));
     let failed: Vec<Id> = findings
         .iter()
         .filter(|it| it.severity == Severity::Failure)
@@ -73,11 +76,13 @@ pub fn judge(view: &View) -> Status {
             .flatten(),
     );
     findings.extend(progress::resets(view));
+    findings.extend(machine::optional_tls(view));
     findings.extend(notes::all(view));
     let verified = sets.iter().map(|set| set.verification().map_or(0, |it| it.completed));
     let status = Status {
         machines: view.size(),
         differing_copies: sets.iter().map(|set| set.differing().len()).sum(),
+        standbys: view.standbys().map(|it| sites::standing(view, it)).collect(),
         verified_at: verified.min().unwrap_or(0),
         ..Status::default()
     };

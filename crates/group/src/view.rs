@@ -11,7 +11,9 @@ mod replica_set;
 pub use layout::{Layout, Member, Presence, zone_count};
 pub use replica_set::{ReplicaSet, Votes};
 
-use crate::wire::{Card, Id, Lead, Loss, MACHINES_MIN, Machine, Roster, Server, ShardId, Vitals};
+use crate::wire::{
+    Card, Id, Lead, Loss, MACHINES_MIN, Machine, Roster, Server, ShardId, Vitals, active_site,
+};
 use membership::Reason;
 use std::collections::BTreeMap;
 
@@ -48,6 +50,7 @@ pub struct View<'a> {
     pub unix_ms: u64,
     cards: BTreeMap<Id, &'a Card>,
     layout: Option<Layout>,
+    site: Option<&'a str>,
 }
 
 impl<'a> View<'a> {
@@ -60,7 +63,8 @@ impl<'a> View<'a> {
         let mut cards: BTreeMap<Id, &Card> = cards.into_iter().map(|it| (it.me.id, it)).collect();
         cards.retain(|id, _| roster.machines.get(id).is_some_and(|it| !roster.is_replaced(it)));
         let layout = Layout::of(roster, |id| Some(&cards.get(&id)?.health));
-        View { roster, unix_ms, cards, layout }
+        let site = active_site(cards.values().map(|card| &card.health));
+        View { roster, unix_ms, cards, layout, site }
     }
 
     /// How far the group has come.
@@ -88,14 +92,39 @@ impl<'a> View<'a> {
         Some(&self.card(id)?.health.vitals)
     }
 
-    /// The number of machines that the group counts on.
-    pub fn size(&self) -> usize {
-        self.roster.active().count()
+    /// The master's site, if a machine that answers has a record.
+    pub fn active_site(&self) -> Option<&'a str> {
+        self.site
     }
 
-    /// Whether so many are most of those.
-    pub fn is_majority(&self, count: usize) -> bool {
-        count > self.size() / 2
+    /// Whether a machine is in the standby site.
+    pub fn is_standby(&self, machine: &Machine) -> bool {
+        self.site.is_some_and(|site| site != machine.site)
+    }
+
+    /// The machines that the group counts on.
+    pub fn machines(&self) -> impl Iterator<Item = &'a Machine> {
+        self.roster.active().filter(|it| !self.is_standby(it))
+    }
+
+    /// The machines of the standby site.
+    pub fn standbys(&self) -> impl Iterator<Item = &'a Machine> {
+        self.roster.active().filter(|it| self.is_standby(it))
+    }
+
+    /// The number of machines that the group counts on.
+    pub fn size(&self) -> usize {
+        self.machines().count()
+    }
+
+    /// Whether `counts` holds for most of those.
+    pub fn is_majority(&self, counts: impl Fn(Id) -> bool) -> bool {
+        self.roster.is_majority(self.site, |machine| counts(machine.id))
+    }
+
+    /// Whether most of those answer.
+    pub fn hears_most(&self) -> bool {
+        self.is_majority(|id| self.card(id).is_some())
     }
 
     /// The replica sets that have a master or lack one. A plain group is one replica set that owns everything.
@@ -139,7 +168,7 @@ impl<'a> View<'a> {
             self.card(me).is_some_and(|it| it.health.is_linked && it.health.master.is_some())
                 && self.cards().all(|it| !it.health.is_master);
         self.roster.is_established
-            && !self.is_majority(self.cards.len())
+            && !self.hears_most()
             && self.cards().all(|it| !it.health.is_serving())
             && !follows
     }

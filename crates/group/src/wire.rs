@@ -11,6 +11,7 @@ mod roster;
 mod rotation;
 mod saved;
 mod shards;
+mod site;
 mod verification;
 mod vitals;
 
@@ -25,6 +26,7 @@ pub use roster::*;
 pub use rotation::*;
 pub use saved::*;
 pub use shards::*;
+pub use site::*;
 pub use verification::*;
 pub use vitals::*;
 

@@ -28,7 +28,8 @@ pub use role::{Cause, Role};
 pub use serve::{Repl, ReplicaTask, ReplicationHost, Transfer, master_options, replica_options};
 pub use status::Status;
 pub use sync::{
-    Access, CallOutcome, Callee, DataFile, SyncDisk, SyncDriver, SyncFile, SyncStatus, SyncStore,
+    Access, CallOutcome, Callee, DataFile, Site, SyncDisk, SyncDriver, SyncFile, SyncStatus,
+    SyncStore,
 };
 
 use config::Config;

@@ -117,6 +117,11 @@ impl Ha<'_> {
             let ids: Vec<_> =
                 record.voters.iter().map(|seat| seat.name.escape_debug().to_string()).collect();
             out.add("sync_voter_ids", ids.join(","));
+        } else {
+            out.add("sync_generation", record.ballot.generation);
+        }
+        if self.has_other_site() {
+            out.add("sync_sites", 2);
         }
         out.add("sync_epoch", record.ballot.epoch);
         out.add(

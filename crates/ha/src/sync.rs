@@ -11,10 +11,12 @@ mod orders;
 mod sentinels;
 mod settings;
 mod shard;
+mod site;
 
 pub use calls::{CallOutcome, Callee};
 pub use driver::{SyncDisk, SyncDriver, SyncStore};
 pub use file::{DataFile, SyncFile};
+pub use site::Site;
 
 use crate::{Ha, State, lock};
 use config::{Config, ReplicationMode};
@@ -137,6 +139,7 @@ pub(crate) struct SyncSide {
     drops_limping: AtomicBool,
     voter_count: AtomicUsize,
     mandate: Mutex<membership::Mandate>,
+    site: Mutex<Site>,
     /// The incarnation for which the AOF is called complete; 0 for none.
     aof_owner: AtomicU64,
     mark_aof_end: OnceLock<Box<dyn Fn(Id, u64) + Send + Sync>>,
@@ -305,7 +308,7 @@ impl Ha<'_> {
     }
 
     /// For a node that shares its machine with a voter: it does not join the in-sync set while that `awaits_seat`. `count` is the
-    /// number of such machines, or 0 if there may be other voters.
+    /// number of such machines in its site, or 0 if there may be other voters.
     pub fn set_voters(&self, awaits_seat: bool, count: usize) {
         self.sync.is_machine.store(true, SeqCst);
         let is_news = self.sync.awaits_seat.swap(awaits_seat, SeqCst) != awaits_seat;

@@ -6,7 +6,7 @@ use crate::lock;
 use group::controller::Publication;
 use group::formation::Input;
 use group::verdict::{self, Status};
-use group::wire::{Card, Id, Request};
+use group::wire::{Card, Id, Local, Request};
 use os::mpsc::Sender;
 use runtime::Signal;
 use server::data::damage::Damage;
@@ -38,6 +38,8 @@ pub struct Board {
     pub own_logins: Vec<Login>,
     /// How a tool logs in, once the roles run.
     pub login: Option<Option<Login>>,
+    /// Where it connects.
+    pub local: Local,
     pub disk: DiskProbe,
 }
 

@@ -20,17 +20,24 @@ pub struct PeerClock {
     /// By [`boot_ms`].
     asked_ms: u64,
     told_ms: u64,
+    /// It is in the other site. Such readings are rare, so they only warn.
+    is_distant: bool,
 }
 
 impl PeerClock {
     /// For a reply that has just arrived.
-    pub fn read(asked_ms: u64, told_ms: u64) -> Option<PeerClock> {
-        (boot_ms() - asked_ms <= ROUND_TRIP_MS).then_some(PeerClock { asked_ms, told_ms })
+    pub fn read(asked_ms: u64, told_ms: u64, is_distant: bool) -> Option<PeerClock> {
+        let clock = PeerClock { asked_ms, told_ms, is_distant };
+        (boot_ms() - asked_ms <= ROUND_TRIP_MS).then_some(clock)
     }
 
     fn behind_ms(self) -> i64 {
         crate::unix_ms().wrapping_sub(self.told_ms).wrapping_sub(boot_ms() - self.asked_ms) as i64
     }
+}
+
+fn local(peers: &BTreeMap<Id, PeerClock>) -> impl Iterator<Item = &PeerClock> {
+    peers.values().filter(|it| !it.is_distant)
 }
 
 /// See the module's documentation.
@@ -62,7 +69,7 @@ impl Clocks {
         self.peers.iter().map(|(id, it)| (*id, it.behind_ms() / 1000)).collect()
     }
 
-    /// Tends the data node's clock, in a group of so many machines. Returns [`Clocks::is_compared`].
+    /// Tends the data node's clock, in a site of so many machines. Returns [`Clocks::is_compared`].
     pub fn guard(&mut self, clock: &WallClock, machines: usize) -> bool {
         clock.set_guarded(machines > 1);
         if machines > 1 {
@@ -74,7 +81,7 @@ impl Clocks {
 
     fn compare(&mut self, clock: &WallClock) {
         let Some((start, started_ms)) = &mut self.start else { return };
-        let readings = Vec::from_iter(self.peers.values().map(|it| it.behind_ms()));
+        let readings = Vec::from_iter(local(&self.peers).map(|it| it.behind_ms()));
         let since_start_ms = crate::unix_ms().wrapping_sub(*started_ms) as i64;
         let Some(ahead_ms) = start.choose(boot_ms(), &readings, since_start_ms) else { return };
         self.start = None;
@@ -92,7 +99,7 @@ impl Clocks {
         self.step.take_if(|(step, _)| waiting != Some(*step));
         let Some(step) = waiting else { return };
         let (_, open) = self.step.get_or_insert_with(|| (step, ClockStep::new(now, step.ahead_ms)));
-        let readings = Vec::from_iter(self.peers.values().map(|it| (it.asked_ms, it.behind_ms())));
+        let readings = Vec::from_iter(local(&self.peers).map(|it| (it.asked_ms, it.behind_ms())));
         let what = format!("This machine's clock has jumped by {:+} s.", step.ahead_ms / 1000);
         match open.choose(now, machines, &readings) {
             Some(ClockChoice::Accept) => {

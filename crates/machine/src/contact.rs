@@ -4,7 +4,7 @@ use crate::board::{Board, Event};
 use crate::lock;
 
 use crate::clocks::{PeerClock, boot_ms};
-use group::formation::{Answer, Input, PlainGroup};
+use group::formation::{Answer, DISTANT_CARD_MS, Input, PlainGroup};
 use group::wire::{Card, Inherited, PASSWORD_USER, Request, User};
 use net::Client;
 use os::mpsc::{Receiver, Sender, channel};
@@ -21,6 +21,13 @@ const SEEKING: Duration = Duration::from_millis(100);
 const STEADY: Duration = Duration::from_millis(600);
 /// The same for an address that has no other member's news.
 const IDLE: Duration = Duration::from_secs(2);
+/// The same for a member in the other site.
+const DISTANT: Duration = Duration::from_millis(DISTANT_CARD_MS);
+
+fn is_distant_member(other: &Card, own: &Card) -> bool {
+    let rosters = other.roster.as_ref().zip(own.roster.as_ref());
+    other.me.site != own.me.site && rosters.is_some_and(|(theirs, ours)| ours.is_same_group(theirs))
+}
 
 /// The logins to try on a Sentinel port for one that works on the data nodes.
 pub fn logins_for(login: &Login) -> Vec<Login> {
@@ -136,6 +143,7 @@ impl Caller {
                     _ if refusals > 10 => IDLE,
                     _ if card.roster.is_none() => SEEKING,
                     Answer::Machine(other) if other.me.run == card.me.run => IDLE,
+                    Answer::Machine(other) if is_distant_member(other, &card) => DISTANT,
                     Answer::Sentinel(_) | Answer::OtherSentinel(_) => IDLE,
                     _ => STEADY,
                 };
@@ -165,11 +173,12 @@ impl Caller {
         let asked = boot_ms();
         match ask(client, &Request::exchange(card))? {
             Some(card) if !card.me.has_module_types => Ok(Answer::OlderRelease),
-            Some(card) => {
-                if let Some(clock) = card.clock.and_then(|told| PeerClock::read(asked, told)) {
-                    let _ = self.events.send(Event::Clock(card.me.id, clock));
+            Some(other) => {
+                let read = |told| PeerClock::read(asked, told, other.me.site != card.me.site);
+                if let Some(clock) = other.clock.and_then(read) {
+                    let _ = self.events.send(Event::Clock(other.me.id, clock));
                 }
-                Ok(Answer::Machine(Box::new(card)))
+                Ok(Answer::Machine(Box::new(other)))
             }
             None => ask_sentinel(client, &self.name),
         }

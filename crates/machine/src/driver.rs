@@ -11,10 +11,11 @@ use crate::orders::Orders;
 use crate::reload::Reload;
 use crate::repair::Repair;
 use crate::roles::{self, Roles};
+use crate::standby::Meter;
 use crate::{EXIT_BAD_INPUT, Options, file, lock, logins, now};
 use group::controller::{Action, At, Controller, Logins, Publication, Readings};
 use group::formation::Input;
-use group::wire::{FOUNDER_FIELD, MACHINES_MIN, Request, Roster, Saved, show_id};
+use group::wire::{FOUNDER_FIELD, MACHINES_MIN, Request, Roster, Saved, Standby, show_id};
 use membership::AutoTimeout;
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
@@ -22,6 +23,7 @@ use runtime::tls::Tls;
 use runtime::{Handle, Instance, Role, Signal, log};
 use server::data::random_hex;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use topology::{Address, Login};
 
@@ -41,6 +43,8 @@ pub struct Driver {
     logins: logins::Installed,
     disk: DiskProbe,
     observer: Observer,
+    /// Present in the standby site.
+    meter: Option<Meter>,
     caller: Arc<Caller>,
     contacts: BTreeMap<Address, Sender<()>>,
     roles: Arc<Mutex<Roles>>,
@@ -88,6 +92,7 @@ impl Driver {
             ),
             logins: logins::Installed::default(),
             observer: Observer::new(disk.clone(), Arc::clone(tls), Clocks::new(saved)),
+            meter: None,
             caller: Arc::new(caller),
             contacts: BTreeMap::new(),
             roles: Arc::clone(roles),
@@ -99,6 +104,7 @@ impl Driver {
             adapter,
             disk,
         };
+        driver.follow_tls();
         driver.publish_now();
         for seed in options.peers.iter().filter(|seed| seed.literal().is_none()) {
             driver.caller.resolve(seed.clone())?;
@@ -194,6 +200,7 @@ impl Driver {
     }
 
     fn step(&mut self) -> Result<(), String> {
+        self.follow_tls();
         let (local, roles) = (self.read(), self.roles());
         let mut health = self.observer.health(local.now, &roles, self.controller.formation());
         if let Some(reload) = &mut self.reload {
@@ -203,6 +210,8 @@ impl Driver {
             }
             reload.describe(&mut health.vitals);
         }
+        health.vitals.is_tls_optional = self.options.is_tls_optional;
+        health.standby = self.measure_lag(&roles)?;
         health.vitals.physical_host.clone_from(&self.options.physical_host);
         roles.data.iter().for_each(|data| self.guard_clock(data.role()));
         let standing =
@@ -231,8 +240,32 @@ impl Driver {
         self.watch_contacts()
     }
 
+    /// With `tls-optional`, the roles and tools connect without TLS until every machine accepts it.
+    fn follow_tls(&mut self) {
+        let Some(optional) = Instance::current().optional_tls() else { return };
+        let formation = self.controller.formation_mut();
+        let is_on = formation.has_tls_everywhere();
+        formation.set_tls_args(if is_on { self.options.tls_args() } else { Vec::new() });
+        if !optional.is_everywhere.swap(is_on, Relaxed) && is_on {
+            log::notice("Every machine accepts TLS, so new connections between them use it.");
+        }
+    }
+
+    fn measure_lag(&mut self, roles: &Roles) -> Result<Option<Standby>, String> {
+        let is_standby = self.controller.formation().is_standby();
+        self.meter.take_if(|_| !is_standby);
+        let Some(data) = roles.data.as_ref().filter(|_| is_standby) else {
+            return Ok(is_standby.then(Standby::default));
+        };
+        let node = data.role().node();
+        if self.meter.is_none() {
+            self.meter = Some(Meter::start(Arc::clone(&self.caller), Arc::clone(node))?);
+        }
+        Ok(self.meter.as_ref().map(|meter| meter.read(node)))
+    }
+
     fn guard_clock(&mut self, data: &server::data::Server) {
-        let machines = self.saved().roster.as_ref().map_or(1, |it| it.active().count());
+        let machines = self.controller.formation().neighbours().len().max(1);
         let is_compared = self.observer.clocks.guard(data.clock(), machines);
         data.node().ha().set_awaits_clock(!is_compared && machines >= MACHINES_MIN);
     }
@@ -333,6 +366,10 @@ impl Driver {
             Action::SetVoters { awaits_seat, count } => {
                 node.for_each(|it| it.ha().set_voters(awaits_seat, count))
             }
+            Action::SetSite { has_other, is_switch_target, keeps_up } => node.for_each(|it| {
+                let name = self.options.site.clone();
+                it.ha().set_site(node::Site { name, has_other, is_switch_target, keeps_up })
+            }),
             Action::Run(command) => {
                 node.for_each(|it| self.orders.send(file::login(saved), it, command.clone()))
             }
@@ -435,6 +472,7 @@ impl Driver {
             published,
             own_logins: file::logins(self.saved()),
             login: self.roles().router.map(|_| roles::peer_login(&self.options, self.saved())),
+            local: self.saved().local.clone(),
             disk: self.disk.clone(),
         };
         let before = std::mem::replace(&mut *lock(&self.board), board);

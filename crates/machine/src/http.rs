@@ -3,8 +3,8 @@
 use crate::board::Board;
 use crate::roles::Roles;
 use crate::{Options, lock};
-use group::verdict::{Severity, State, Status};
-use group::wire::{Card, Roster, show_id};
+use group::verdict::{Severity, StandbyStatus, State, Status};
+use group::wire::{Card, Roster, show_id, show_site};
 use runtime::tls::Tls;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -40,7 +40,8 @@ pub fn start(
         tls: config.http_tls.then(|| Arc::new(move || for_http.for_http()) as web::TlsSource),
     };
     // The console connects with this machine's certificate, which must not stand in for a login.
-    let certificate_is_login = options.has_tls() && options.password.is_none();
+    let selects_user = config.tls_auth_clients_user != config::TlsClientUser::Off;
+    let certificate_is_login = options.has_tls() && (options.password.is_none() || selects_user);
     let console = options.doctor.map(|doctor| {
         let history = History::open(&os::folder());
         history.problem().iter().for_each(|problem| runtime::log::warning(problem));
@@ -99,6 +100,14 @@ fn verdict_metrics(status: &Status, out: &mut Metrics) {
                 &labels,
                 true,
             ),
+        }
+    }
+    for StandbyStatus { machine, site, lag_ms } in &status.standbys {
+        let labels = [("site", site.as_str()), ("machine", &show_id(*machine))];
+        let help =
+            "How far a machine of the standby site is behind. Missing while that is unknown.";
+        if let Some(ms) = lag_ms {
+            out.gauge("redoubt_group_standby_lag_seconds", help, &labels, *ms as f64 / 1000.0);
         }
     }
     let help = "Machines whose data differed from the master's when they were last compared.";
@@ -160,6 +169,13 @@ impl Endpoint {
         };
         let has_source = health.source.is_some();
         match data {
+            // Its clients are served by the master, however far behind its own data is.
+            _ if health.standby.is_some() => match () {
+                () if lock(&self.roles).is_stopping => Err("shutting-down".into()),
+                () if is_isolated || health.master.is_none() => Err("isolated".into()),
+                () if !health.is_linked => Err("link-down".into()),
+                () => Ok(()),
+            },
             Err(why)
                 if !is_changing_role(&why)
                     && !is_returning(&why)
@@ -213,6 +229,9 @@ impl Source for Endpoint {
 
         let help = "Whether this machine has the data and, in sync mode, a vote.";
         out.flag("redoubt_group_copy", help, &[], card.health.is_copy());
+        let help = "Whether this machine is in the standby site.";
+        let site = [("site", show_site(&card.me.site))];
+        out.flag("redoubt_group_standby", help, &site, card.health.standby.is_some());
         verdict_metrics(&lock(&self.board).current_verdict(), out);
         shard_metrics(&card, out);
     }

@@ -10,6 +10,7 @@
 //! | `roles`, `observe`, `clocks`, `orders`, `logins` | Starting, reading and changing the roles |
 //! | [`file`], `disk`, `repair` | The directory, the test of its disk, and damaged files |
 //! | `contact`, `http`, `notice` | Asking the other machines; the endpoint, and the balancers that poll it |
+//! | `standby` | The lag of a machine in the standby site |
 //! | `reload` | New certificates |
 //! | `moving` | The I/O of a move |
 //! | [`operator`] | The tool's side: it runs an operation against a group |
@@ -38,6 +39,7 @@ pub mod origin;
 mod reload;
 mod repair;
 mod roles;
+mod standby;
 
 pub use acl::hash;
 pub use machine::{Service, start};

@@ -36,6 +36,12 @@ impl Service {
         lock(&self.board).current_verdict()
     }
 
+    /// Whether its backup follower should be running now, given whether it is. Only the active site writes the archive.
+    pub fn wants_follower(&self, is_running: bool) -> bool {
+        let health = &self.card().health;
+        health.standby.is_none() && (is_running || health.is_copy())
+    }
+
     /// Why it has given up, if it has.
     pub fn failure(&self) -> Option<String> {
         lock(&self.roles).failure.clone()
@@ -54,7 +60,8 @@ impl Service {
 
     /// How a tool of this machine reaches the whole group, once there is one.
     pub fn access(&self) -> Option<(Local, Option<Login>)> {
-        Some((local(&self.options), lock(&self.board).login.clone()?))
+        let board = lock(&self.board);
+        Some((board.local.clone(), board.login.clone()?))
     }
 }
 
@@ -84,6 +91,7 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
         log::set_role(b'G');
         let (mut options, dir) = (options, os::folder());
         let tls = Arc::new(Tls::default());
+        Instance::current().set_optional_tls(options.is_tls_optional.then(Arc::default));
         if options.has_tls() {
             tls.load(&server::io::tls::options(&options.config), options.config.http_tls)?;
         }
@@ -169,6 +177,8 @@ fn formation(options: &Options, saved: Saved, place: Option<Place>, archive: Arc
         data_port: options.data_port,
         sentinel_port: options.sentinel_port,
         place,
+        site: options.site.clone(),
+        has_tls: options.has_tls(),
         ..Machine::default()
     };
     let settings = Settings {

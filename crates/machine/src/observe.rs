@@ -42,7 +42,9 @@ impl Observer {
             let reports = sentinel.role().machine().with_machine(|it| it.reports());
             if let Some(report) = reports.iter().find(|it| it.status.name == roster.name) {
                 add_sentinel(&mut health, report, roster.has_guests);
-                self.watch_ports(now, &report.status, &others);
+                let mut local = others.clone();
+                local.retain(|it| it.site == formation.me().site);
+                self.watch_ports(now, &report.status, &local);
             }
         }
         let vitals = &mut health.vitals;
@@ -162,6 +164,7 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
         in_sync: record.filter(|it| it.is_on).map(|it| InSyncSet {
             stamp: [it.ballot.generation, it.ballot.epoch, it.version],
             incarnations: it.members.iter().map(|member| member.incarnation).collect(),
+            site: it.site().into(),
         }),
         outsiders: (node.access.outside_replicas().into_iter())
             .map(|(at, id)| (at, record.zip(id).is_some_and(|(it, id)| it.has_incarnation(id))))

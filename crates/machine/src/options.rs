@@ -10,7 +10,7 @@ mod tests;
 
 use crate::origin::Source;
 use config::{Config, LoadError, Loaded};
-use group::wire::{MACHINES_MIN, Sharding, is_name, machines_max};
+use group::wire::{DEFAULT_SITE, MACHINES_MIN, Sharding, is_name, machines_max};
 pub use mistakes::refusal;
 use runtime::tls::Tls;
 use server::data::config_file;
@@ -42,6 +42,8 @@ Common options:
   --expect N                    The number of machines, if one name stands for all. 1 founds a group alone, which others join later
   --http-port PORT              Metrics, probes and the console [default: none]
   --backup-to ARCHIVE           Back up continuously, to a shared directory or s3://BUCKET/PREFIX
+  --site NAME                   Machines of a second site are a standby: they replicate, and no write waits for them
+                                [default: default]
 
 Moving in:
   --from HOST:PORT|URL          Move in from a running Redis, Valkey or Redoubt; `redoubt group cutover` ends the move
@@ -72,6 +74,7 @@ TLS and logins:
   --tls-cert-file FILE          With these three, every port uses TLS
   --tls-key-file FILE
   --tls-ca-cert-file FILE
+  --tls-optional yes|no         The same ports also accept plain connections, for turning TLS on without a stop [default: no]
   --admin-user NAME             The user that the password belongs to [default: default]
   --open-sentinel yes|no        Let clients find the master without a login [default: no]
   --sentinel-password PASSWORD  A further password with which they may do so
@@ -108,6 +111,7 @@ const NO_PEERS: &str = "--peers is missing. A group needs three machines, each s
 const OWN: &[&str] = &[
     "peers",
     "expect",
+    "site",
     "shards",
     "spread",
     "replace-after",
@@ -126,6 +130,7 @@ const OWN: &[&str] = &[
     "data-port",
     "sentinel-port",
     "name",
+    "tls-optional",
     "open-sentinel",
     "sentinel-password",
     "admin-user",
@@ -171,6 +176,8 @@ pub type Read<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 pub struct Options {
     pub peers: Vec<Address>,
     pub expect: Option<usize>,
+    /// Empty for the default site.
+    pub site: String,
     pub sharding: Option<Sharding>,
     pub replace_after_secs: u64,
     pub from: Option<Source>,
@@ -190,6 +197,7 @@ pub struct Options {
     pub data_port: u16,
     pub sentinel_port: u16,
     pub name: String,
+    pub is_tls_optional: bool,
     pub is_sentinel_open: bool,
     pub sentinel_password: Option<String>,
     pub admin_user: String,
@@ -266,6 +274,7 @@ impl Options {
         let mut options = Options {
             peers,
             expect,
+            site: text("site").filter(|name| name != DEFAULT_SITE).unwrap_or_default(),
             from: sources
                 .get("from")
                 .and_then(|text| Source::parse(text).map_err(|why| sources.refuse(why)).ok()),
@@ -286,6 +295,7 @@ impl Options {
             data_port,
             sentinel_port,
             name: text("name").unwrap_or("mymaster".into()),
+            is_tls_optional: sources.yes_or_no("tls-optional").unwrap_or(false),
             is_sentinel_open: sources.yes_or_no("open-sentinel").unwrap_or(false),
             sentinel_password: text("sentinel-password"),
             admin_user: text("admin-user").unwrap_or("default".into()),
@@ -359,6 +369,26 @@ impl Options {
             (
                 tls_parts.contains(&true) && tls_parts.contains(&false),
                 "TLS needs all of tls-cert-file, tls-key-file and tls-ca-cert-file.",
+            ),
+            (
+                !self.site.is_empty() && self.sharding.is_some(),
+                "A group with shards has no standby site, so `site` does not go with `shards`. Keep its backup in another region.",
+            ),
+            (
+                !self.site.is_empty() && !is_name(&self.site),
+                "site may have only letters, digits and . - _ :",
+            ),
+            (
+                self.is_tls_optional && !self.has_tls(),
+                "tls-optional needs tls-cert-file, tls-key-file and tls-ca-cert-file.",
+            ),
+            (
+                self.is_tls_optional && config.tls_auth_clients == config::TlsAuthClients::Yes,
+                "With tls-optional, clients need no certificate. Set `tls-auth-clients yes` when you remove tls-optional.",
+            ),
+            (
+                self.is_tls_optional && matches!(self.from, Some(Source::Server(..))),
+                "tls-optional does not go with a server in `from`. Remove `from` once the move is over.",
             ),
             (!is_name(&self.name), "name may have only letters, digits and . - _ :"),
             (

@@ -91,6 +91,7 @@ pub fn upstream(node: &node::Node) -> Option<(String, u16)> {
 fn instance(options: &Options, dir: PathBuf) -> Result<Instance, String> {
     let instance = Instance::new(dir);
     Instance::current().copies().into_iter().for_each(|it| instance.keep_copies_in(it));
+    instance.set_optional_tls(Instance::current().optional_tls());
     instance.within(|| runtime::log::demote(stdx::Routine::AtStart));
     instance.within(|| open_log(options)).map(|()| instance)
 }
@@ -192,6 +193,7 @@ pub fn start_data(
         cluster,
         staged,
         needs_proofs: saved.needs_proofs(),
+        site: options.site.clone(),
         has_backup: options.backup_to.is_some(),
         saves_at_shutdown: !options.has_save,
         has_signal_flags: options.has_signal_flags,
@@ -247,6 +249,7 @@ pub fn start_router(
     router.client_socket_perm = Some(config.unixsocketperm).filter(|mode| *mode != 0);
     if options.has_tls() {
         (router.port, router.tls_port, router.tls_upstream) = (0, options.port, true);
+        router.logs_in_by_certificate = config.tls_auth_clients_user != config::TlsClientUser::Off;
         router.tls = Some(server::io::tls::options(config));
     }
     router::start(instance(options, options.dir())?, router)

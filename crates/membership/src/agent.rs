@@ -8,11 +8,13 @@ mod limp;
 mod members;
 mod pace;
 mod seats;
+mod sites;
 mod status;
 mod waking;
 
 pub use auto::{AutoFacts, Distance, GIVE_UP_MS, Promotion};
 pub use founding::Mandate;
+pub use sites::SiteFacts;
 pub use status::Service;
 
 use crate::{Ballot, Id, Moves, Order, Poll, Proposer, Record, Report, Summary, Trouble};
@@ -53,7 +55,7 @@ pub struct Facts {
     pub is_unsaved: bool,
     /// The voter on its machine has no seat yet.
     pub awaits_seat: bool,
-    /// How many voters exist, if that is known. Missing ones beyond that lose their seats at once.
+    /// How many voters exist in its site, if that is known. Missing ones beyond that lose their seats at once.
     pub voter_count: Option<usize>,
     /// Whether it may write the first record.
     pub mandate: Mandate,
@@ -111,6 +113,8 @@ pub struct Facts {
     pub moves: Moves,
     /// What only `replication-mode auto` needs.
     pub auto: AutoFacts,
+    /// What only a group with sites needs.
+    pub site: SiteFacts,
 }
 
 /// See the module's documentation.
@@ -299,6 +303,7 @@ impl Agent {
         if self.facts.incarnation != self.proposer.me().incarnation {
             self.proposer.reincarnate(self.facts.incarnation);
         }
+        self.proposer.set_site(&self.facts.site.name);
         self.merge_rosters();
         self.watch_voters();
         if !self.tend_auto() {
@@ -357,7 +362,7 @@ impl Agent {
         let lost =
             members.filter(|member| member.node == proposer.me().node && !proposer.holds(member));
         let lost: BTreeSet<Id> = lost.map(|member| member.incarnation).collect();
-        let may_join = !facts.is_unsaved && !facts.awaits_seat;
+        let may_join = !facts.is_unsaved && (!facts.awaits_seat || facts.site.is_switch_target);
         let sees_vacancy = self.election.vacant.0.is_some();
         let is_moving =
             self.leader().is_some() && !sees_vacancy && facts.position.0 == self.summary.position.0;
@@ -379,7 +384,8 @@ impl Agent {
             },
             priority: Some(facts.priority)
                 .filter(|_| facts.unfit.is_none() && (may_join || self.is_member())),
-            busy_ms: facts.busy_ms,
+            // Each change of a summary makes all voters poll.
+            busy_ms: if self.is_standby() { 0 } else { facts.busy_ms },
             sees_vacancy,
             is_chosen: self.election.chosen_until.is_some(),
             hands_over: proposer.floor().owner == facts.incarnation
@@ -402,6 +408,11 @@ impl Agent {
             gives_up: self.gives_up(),
             is_detached: facts.auto.is_detached,
             boot_id: facts.auto.boot_id.clone().filter(|_| facts.auto.is_set),
+            is_switch_target: facts.site.is_switch_target,
+            upstream: facts.site.upstream.clone().filter(|_| {
+                self.record().is_none_or(|record| record.site() != facts.site.name)
+                    && self.nodes().any(|node| !self.is_local(&node.member))
+            }),
         }
     }
 

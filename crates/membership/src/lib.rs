@@ -39,7 +39,9 @@ mod trouble;
 mod vote;
 mod voters;
 
-pub use agent::{Agent, AutoFacts, Distance, Facts, GIVE_UP_MS, Mandate, Promotion, Service};
+pub use agent::{
+    Agent, AutoFacts, Distance, Facts, GIVE_UP_MS, Mandate, Promotion, Service, SiteFacts,
+};
 pub use auto_timeout::AutoTimeout;
 pub use call::{CALL_MS, CALL_VALID_MS, Call, NO_RECORD_REPLY, OFF_REPLY, OVERDUE_MS, SPLIT_REPLY};
 pub use exchange::{Envelope, Exchange, Peer};

@@ -86,6 +86,12 @@ pub struct Summary {
     /// Identifies its kernel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
+    /// See [`SiteFacts::is_switch_target`](crate::SiteFacts::is_switch_target).
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_switch_target: bool,
+    /// In a standby site: [`SiteFacts::upstream`](crate::SiteFacts::upstream).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<(String, u16)>,
 }
 
 impl Summary {
@@ -183,6 +189,9 @@ pub struct Poll {
     /// Identifies its kernel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
+    /// Its machine's `site`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub site: String,
 }
 
 impl Poll {

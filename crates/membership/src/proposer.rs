@@ -81,7 +81,7 @@ impl Proposer {
         // member that has the data.
         let newest = journal.committed.as_ref().filter(|record| record.is_on).or(last).cloned();
         Proposer {
-            me: Member { node: journal.node, incarnation, name: String::new() },
+            me: Member { node: journal.node, incarnation, ..Member::default() },
             highest: last.map_or(journal.seal, |record| record.ballot.max(journal.seal)),
             journal,
             stands_in_for,
@@ -131,6 +131,11 @@ impl Proposer {
     /// Sets [`Member::name`].
     pub fn rename(&mut self, name: &str) {
         name.clone_into(&mut self.me.name);
+    }
+
+    /// Sets [`Member::site`].
+    pub fn set_site(&mut self, site: &str) {
+        site.clone_into(&mut self.me.site);
     }
 
     /// Says how many voters are known to exist, listed or not.

@@ -35,6 +35,9 @@ pub struct Member {
     pub incarnation: Id,
     /// Its address or cluster ID. Only the announced loss of a cache depends on it.
     pub name: String,
+    /// Its machine's `site`. It steers proposals, and no safety depends on it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub site: String,
 }
 
 /// An entry of the voter list.
@@ -101,6 +104,11 @@ impl Record {
     /// The master. There is none if the proposer only named a better node, which must then campaign itself.
     pub fn master(&self) -> Option<&Member> {
         self.members.iter().find(|member| member.incarnation == self.ballot.owner)
+    }
+
+    /// The active site: that of the master, or of the node that is to become it.
+    pub fn site(&self) -> &str {
+        self.master().or(self.members.first()).map_or("", |member| &member.site)
     }
 
     /// Whether some incarnation of this node is a member.

@@ -28,6 +28,7 @@ stdx::word_enum! {
         OtherGroup = "other-group",
         SharedHost = "shared-host",
         SplitGroup = "split-group",
+        Standby = "standby",
         TooFewCopies = "too-few-copies",
         TooFewReplicas = "too-few-replicas",
         TooFewVoters = "too-few-voters",
@@ -58,6 +59,7 @@ impl Trouble {
             self.reason,
             Reason::CatchingUp
                 | Reason::NotMember
+                | Reason::Standby
                 | Reason::Loading
                 | Reason::TooFewReplicas
                 | Reason::DiskStalled

@@ -63,9 +63,9 @@ pub use exec::worker::{Mode, Worker};
 pub use exec::{connection, replay};
 pub use failover::forward::Forwarded;
 pub use ha::{
-    CallOutcome, Callee, DataFile, PauseFor, ReplicaTask, ReplicationHost, Status as HaStatus,
-    SyncDisk, SyncDriver, SyncFile, SyncStatus, SyncStore, Transfer, master_options,
-    replica_options,
+    CallOutcome, Callee, DataFile, PauseFor, ReplicaTask, ReplicationHost, Site,
+    Status as HaStatus, SyncDisk, SyncDriver, SyncFile, SyncStatus, SyncStore, Transfer,
+    master_options, replica_options,
 };
 pub use memory::client_buffers::size_class;
 pub use memory::{Buffer, DefragStats, Memory};

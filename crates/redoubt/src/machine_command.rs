@@ -152,10 +152,11 @@ fn backup_buffer_mib(limit: u64, maxmemory: u64) -> u64 {
 }
 
 /// Keeps `redoubt backup follow` running until `stopped` closes. It is a process of its own, so that its buffers do not count
-/// toward `maxmemory`. Every machine runs one, and the archive lets one of them write.
+/// toward `maxmemory`. Every machine of the active site runs one, and the archive lets one of them write.
 fn keep_backup(options: &Options, service: &Handle<Service>, mask: Mode, stopped: &Receiver<()>) {
     service.instance().enter();
     let (mut child, mut due, mut pause) = (None::<Child>, Instant::now(), RESTART[0]);
+    let mut last_local = None;
     while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
         if let Some(mut ended) = child.take_if(|child| !matches!(child.try_wait(), Ok(None))) {
             let status =
@@ -167,7 +168,12 @@ fn keep_backup(options: &Options, service: &Handle<Service>, mask: Mode, stopped
             ));
             (due, pause) = (Instant::now() + pause, (2 * pause).min(RESTART[1]));
         }
-        if child.is_none() && Instant::now() >= due && service.role().card().health.is_copy() {
+        let is_wanted = service.role().wants_follower(child.is_some());
+        // The arguments for TLS change once every machine has it.
+        let local = service.role().access().map(|(local, _)| local);
+        let has_moved = std::mem::replace(&mut last_local, local) != last_local;
+        child.take_if(|_| !is_wanted || has_moved).into_iter().for_each(stop_backup);
+        if child.is_none() && Instant::now() >= due && is_wanted {
             child = start_backup(options, service, mask).unwrap_or_else(|error| {
                 log::warning(&format!("Cannot start the backup: {error}"));
                 due = Instant::now() + RESTART[1];

@@ -3,7 +3,8 @@
 //! A master logs its *roster* of routers whenever that changes. After a change of master, each router brings its clients to the new
 //! master and then reports that. The record has a prefix of its own.
 //!
-//! Invariant: a count waits only for routers that were on the last roster and are not known to be gone, and for at most [`WAIT_MS`].
+//! Invariant: a count waits only for routers that were on the last roster and are not known to be gone, and for at most [`WAIT_MS`],
+//! or with two sites [`DISTANT_WAIT_MS`].
 //!
 //! Lock order: a stripe, the state, the log.
 
@@ -18,6 +19,8 @@ use stdx::MonoMs;
 const MAGIC: &[u8] = b"\xffo";
 /// The longest wait for a router.
 pub const WAIT_MS: u64 = 250;
+/// The same for one in another site, which needs several long round trips to return.
+const DISTANT_WAIT_MS: u64 = 1500;
 /// A router sends a heartbeat at least every 1.5 s, and a node looks at it every second.
 const SILENT_MS: u64 = 3000;
 /// A router may report this long before its new master serves.
@@ -80,6 +83,8 @@ pub struct Predecessor {
     pub is_running: bool,
     /// Routers have used the group. That decides if the master has logged no roster.
     pub had_routers: bool,
+    /// The group has two sites.
+    pub has_distant_routers: bool,
 }
 
 struct Wait {
@@ -215,7 +220,8 @@ impl Routers {
             };
             let reports = std::mem::take(&mut state.reports);
             awaited.retain(|id| reports.get(id).is_none_or(|at| now.since(*at) > EARLY_MS));
-            state.wait = Some(Wait { awaited, until: now + WAIT_MS, lacks_subscribers: true });
+            let ms = if predecessor.has_distant_routers { DISTANT_WAIT_MS } else { WAIT_MS };
+            state.wait = Some(Wait { awaited, until: now + ms, lacks_subscribers: true });
         });
     }
 

@@ -21,3 +21,6 @@ pub use inline::{UnbalancedQuotes, quote, split_args};
 pub use quota::{FreeMemory, NoMemory, Quota};
 pub use reply::{Protocol, Reply, ReplyMark};
 pub use value::{ReplyParser, Value};
+
+/// In place of AUTH's password, it asks for the login that the connection's certificate gives. It is no secret.
+pub const BY_CERTIFICATE: &[u8] = b"\0certificate";

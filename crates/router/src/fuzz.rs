@@ -14,6 +14,7 @@ pub(crate) fn context(ports: &[u16]) -> Context {
     let settings = Settings {
         refuses_sentinels: true,
         machine_ports: None,
+        logs_in_by_certificate: false,
         is_moving_in: Default::default(),
         shape: if ports.len() > 1 { Shape::Cluster } else { Shape::Group },
         splits_transactions: true,

@@ -112,6 +112,9 @@ pub struct Options {
     /// Whether TLS clients need a certificate
     #[arg(long, value_name = "yes|no|optional", default_value = "yes", value_parser = client_auth)]
     pub tls_auth_clients: ClientAuth,
+    /// A machine's `tls-auth-clients-user`.
+    #[arg(skip)]
+    pub logs_in_by_certificate: bool,
     /// Use TLS to nodes and sentinels
     #[arg(long, value_name = "yes|no", default_value = "no", value_parser = yes_no, action = ArgAction::Set)]
     pub tls_upstream: bool,
@@ -203,6 +206,7 @@ impl Options {
             machine_ports: self
                 .sentinel_port
                 .map(|sentinel| [self.port.max(self.tls_port), sentinel]),
+            logs_in_by_certificate: self.logs_in_by_certificate,
             refuses_sentinels: self.is_embedded,
             is_moving_in: Arc::clone(&self.is_moving_in),
         }

@@ -2,6 +2,7 @@
 
 use crate::log::Log;
 use crate::state_file::Copies;
+use crate::tls::OptionalTls;
 use os::context::{self, Context};
 use os::sync::{Condvar, Mutex, MutexGuard};
 use os::time::Duration;
@@ -27,6 +28,7 @@ struct Shared {
 struct State {
     dir: PathBuf,
     copies: Option<Arc<Copies>>,
+    optional_tls: Option<Arc<OptionalTls>>,
     is_ready: bool,
     exit_code: Option<u8>,
     on_end: Vec<Box<dyn FnOnce() + Send>>,
@@ -116,6 +118,16 @@ impl Instance {
     /// Those copies.
     pub fn copies(&self) -> Option<Arc<Copies>> {
         self.0.state().copies.clone()
+    }
+
+    /// Makes the instance part of a machine with `tls-optional`. Call it before certificates are loaded.
+    pub fn set_optional_tls(&self, state: Option<Arc<OptionalTls>>) {
+        self.0.state().optional_tls = state;
+    }
+
+    /// What that has set.
+    pub fn optional_tls(&self) -> Option<Arc<OptionalTls>> {
+        self.0.state().optional_tls.clone()
     }
 
     /// Changes where relative paths begin.

@@ -135,6 +135,11 @@ impl Stream {
         }
     }
 
+    /// The common name of the peer's verified certificate.
+    pub fn peer_name(&self) -> Option<String> {
+        if let Stream::Tls(stream) = self { stream.channel.peer_name() } else { None }
+    }
+
     /// Tells a TLS peer that nothing more comes.
     pub fn send_close_notify(&mut self) {
         if let Stream::Tls(stream) = self {

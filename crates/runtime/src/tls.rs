@@ -1,16 +1,24 @@
 //! The certificates of a role. A reload applies to new connections; open ones keep what they started with.
 
-use crate::log;
+use crate::{Instance, log};
 use arc_swap::ArcSwapOption;
 use os::net::TcpStream;
 use os::sys;
 use os::time::{Duration, Instant};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tls::{
     Channel, ClientAuth, ClientOptions, ClientSettings, Files, ServerOptions, ServerSettings,
     Settings,
 };
+
+/// What the roles of a machine share while its ports also accept plain connections.
+#[derive(Default)]
+pub struct OptionalTls {
+    /// Every machine of the group accepts TLS, so new connections to them use it.
+    pub is_everywhere: AtomicBool,
+}
 
 /// The settings in force; none while TLS is not used.
 #[derive(Default)]
@@ -19,6 +27,7 @@ pub struct Tls {
     client: ArcSwapOption<ClientSettings>,
     http: ArcSwapOption<ServerSettings>,
     expires: ArcSwapOption<u64>,
+    optional: ArcSwapOption<OptionalTls>,
 }
 
 impl Tls {
@@ -34,6 +43,9 @@ impl Tls {
         let for_http = ServerOptions { auth_clients, ..options.clone() };
         let http = has_https.then(|| disk.settings(&for_http)).transpose()?;
         settings.notes.iter().for_each(|note| log::warning(note));
+        if let Some(optional) = Instance::try_current().and_then(|it| it.optional_tls()) {
+            self.optional.store(Some(optional));
+        }
         self.expires.store(Some(settings.expires.into()));
         self.http.store(http.map(|settings| settings.server.into()));
         self.server.store(Some(settings.server.into()));
@@ -60,7 +72,9 @@ impl Tls {
 
     /// The server side of a new connection.
     pub fn accept(&self) -> io::Result<Channel> {
-        Channel::accept(self.server.load().as_deref().ok_or_else(not_configured)?)
+        let accept =
+            if self.optional.load().is_some() { Channel::accept_either } else { Channel::accept };
+        accept(self.server.load().as_deref().ok_or_else(not_configured)?)
     }
 
     /// The settings of the HTTP endpoint.
@@ -70,6 +84,9 @@ impl Tls {
 
     /// The client side of a new connection.
     pub fn connect(&self, host: &str) -> io::Result<Channel> {
+        if self.optional.load().as_ref().is_some_and(|it| !it.is_everywhere.load(Relaxed)) {
+            return Ok(Channel::plain());
+        }
         Channel::connect(self.client.load().as_deref().ok_or_else(not_configured)?, host)
     }
 

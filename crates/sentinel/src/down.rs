@@ -11,7 +11,7 @@ use crate::link::{Channel, Link};
 use crate::liveness::{self, Verdict};
 use crate::model::{Master, Node, Role};
 use crate::timing::{CONNECT_WAIT_MS, DISPLACED_MS};
-use crate::{identity, planned};
+use crate::{identity, planned, sync};
 
 /// How long a leader may take to announce the replica that has stopped the master.
 const ANNOUNCE_MS: u64 = 1000;
@@ -268,7 +268,7 @@ fn judge_quorum(c: &mut Core, m: &mut Master) {
         }
     }
     let heard = 1 + m.peers.values().filter(|p| p.master_down).count() as u64;
-    let down = m.node.s_down.is_some() && heard >= m.quorum;
+    let down = m.node.s_down.is_some() && heard >= m.quorum && sync::sites::may_judge(c, m);
     match (m.o_down, down) {
         (None, true) => {
             m.o_down = Some(c.now());

@@ -94,8 +94,9 @@ pub(crate) fn publish_due(c: &mut Core, m: &mut Master) {
     // A master that hands over holds PUBLISH back, and with it a FAILOVER ABORT behind it.
     let holds = matches!(m.failover, Failover::HandOver { .. });
     let master_link = m.node.link;
+    let local = m.nodes().filter(|n| !m.machines.is_distant(&n.addr));
     let members: Vec<_> =
-        m.nodes().filter(|n| identity::carries_hellos(c, m, n)).map(|n| n.link).collect();
+        local.filter(|n| identity::carries_hellos(c, m, n)).map(|n| n.link).collect();
     let Master { node, replicas, peers, .. } = m;
     let nodes = (!holds).then_some(node).into_iter().chain(replicas.values_mut());
     // A paused redis-server would hold the hello, and the demotion that comes after it.
@@ -167,6 +168,9 @@ fn is_of_group(c: &Core, m: &Master, hello: &Hello) -> bool {
 pub(crate) fn receive(c: &mut Core, m: &mut Master, hello: &Hello, via_member: bool) {
     // A message from our own address is ours too, from a life before we lost our state.
     if hello.runid == c.myid || is_own_address(c, &hello.host, hello.port) {
+        return;
+    }
+    if m.machines.distant.iter().any(|at| (&at.0, at.1) == (&hello.host, hello.port)) {
         return;
     }
     if !via_member && !is_of_group(c, m, hello) {

@@ -20,6 +20,10 @@ pub struct Machines {
     pub has_auto_timeout: bool,
     /// Other servers take part in sync mode only if they ask for it.
     pub needs_consent: bool,
+    /// This machine's `site`.
+    pub site: String,
+    /// The data nodes and sentinels of the other site.
+    pub distant: Vec<At>,
 }
 
 impl Machines {
@@ -28,6 +32,11 @@ impl Machines {
         let mut all =
             self.addresses.iter().flat_map(|(node, sentinel)| sentinel.iter().chain([node]));
         all.any(|(host, port)| addr.is(host, *port))
+    }
+
+    /// Whether this data node or sentinel is in the other site.
+    pub(crate) fn is_distant(&self, addr: &Addr) -> bool {
+        self.distant.iter().any(|(host, port)| addr.is(host, *port))
     }
 
     /// The entry of the machine that has this data node.
@@ -128,6 +137,7 @@ impl Sentinel {
         let has_auto_timeout =
             if keeps_timeout { &m.machines } else { &settings.machines }.has_auto_timeout;
         m.machines = Machines { has_auto_timeout, ..settings.machines.clone() };
+        crate::sync::sites::forget_distant_peers(&mut self.c, m);
         if before.is_none_or(|it| it.login != settings.login) {
             [m.auth_user, m.auth_pass] = optional(&settings.login);
             m.nodes().for_each(|node| self.c.set_login(node.link, m));

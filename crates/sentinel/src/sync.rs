@@ -7,6 +7,7 @@ mod auto;
 mod calls;
 pub(crate) mod discovery;
 mod orders;
+pub(crate) mod sites;
 
 use discovery::discover;
 pub(crate) use orders::{failover, hand_over};
@@ -406,8 +407,9 @@ fn trouble(c: &Core, m: &Master) -> Option<Trouble> {
     let nodes = m.nodes().take(if leads(c, m, &m.node) { 1 } else { usize::MAX });
     let mut troubles = nodes
         .filter_map(|node| report_of(c, node).or(node.sync.foreign.as_ref())?.trouble.as_ref());
-    let trouble = troubles
-        .find(|trouble| !matches!(trouble.reason, Reason::CatchingUp | Reason::NotMember))?;
+    let trouble = troubles.find(|trouble| {
+        !matches!(trouble.reason, Reason::CatchingUp | Reason::NotMember | Reason::Standby)
+    })?;
     Some(Trouble::new(trouble.reason.clone(), &trouble.detail, &trouble.remedy))
 }
 
@@ -421,10 +423,12 @@ pub(crate) fn poll_due(c: &mut Core, m: &mut Master) {
     orders::step(c, m);
     for which in all(m) {
         let Some(poll) = which.node(m).and_then(|node| compose(c, m, node)) else { continue };
+        let is_only_read = which.node(m).is_some_and(|node| sites::is_only_read(c, m, node));
         let Some(node) = which.node_mut(m) else { continue };
         let Some(conn) = c.link(node.link).cmd.conn() else { continue };
+        let period = if is_only_read { sites::DISTANT_POLL_MS } else { POLL_MS };
         let is_told = node.sync.told.as_ref().is_some_and(|(on, told, at)| {
-            (*on, told) == (conn, &poll) && !c.io.routine_due(*at, POLL_MS)
+            (*on, told) == (conn, &poll) && !c.io.routine_due(*at, period)
         });
         if (node.sync.has_rung || !is_told)
             && c.send(
@@ -451,6 +455,9 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
     }
     if is_bystander(c, m, node) {
         return None;
+    }
+    if sites::is_only_read(c, m, node) {
+        return Some(Poll::default());
     }
     let others = m.nodes().filter(|other| other.link != node.link);
     let roster: Vec<Summary> =
@@ -482,6 +489,7 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
         is_settled: node.link == m.node.link && auto::is_settled(c, m),
         unsupported: auto::unsupported(c, m),
         boot_id: c.options.boot_id.clone(),
+        site: m.machines.site.clone(),
         ..c.voters.poll(&m.name, roster)?
     })
 }
@@ -502,9 +510,9 @@ pub(crate) fn repoint(c: &mut Core, m: &mut Master) {
     if !leads(c, m, &m.node) || m.node.s_down.is_some() {
         return;
     }
-    let to = m.node.addr.clone();
     for which in all(m).into_iter().skip(1) {
         let Some(node) = which.node(m) else { continue };
+        let Some(to) = sites::upstream_of(c, m, node).cloned() else { continue };
         let is_elected = report_of(c, node).is_some_and(|Report { summary, .. }| {
             // A node may have taken over since its report: INFO shows that, or this sentinel has stalled meanwhile.
             let is_outdated = (node.role == Role::Master && !summary.is_master)
@@ -574,7 +582,7 @@ pub(crate) fn fields(c: &Core, m: &Master) -> Vec<(&'static str, String)> {
     let Some(crate::SyncStatus { is_on, is_voter, epoch, copies, trouble }) = status(c, m) else {
         return Vec::new();
     };
-    vec![
+    let fields = [
         ("replication-mode", if is_on { "sync" } else { "async" }.to_owned()),
         ("sync-voter", u8::from(is_voter).to_string()),
         ("sync-epoch", epoch.to_string()),
@@ -582,7 +590,8 @@ pub(crate) fn fields(c: &Core, m: &Master) -> Vec<(&'static str, String)> {
         ("sync-reason", trouble.reason.into()),
         ("sync-detail", trouble.detail),
         ("sync-remedy", trouble.remedy),
-    ]
+    ];
+    fields.into_iter().chain(sites::field(m)).collect()
 }
 
 /// Adds the fields of sync mode to INFO.

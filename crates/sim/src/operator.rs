@@ -13,11 +13,18 @@ const TIMEOUT_SECS: u64 = 90;
 pub type Outcome = Result<String, String>;
 
 /// A command that may still be running.
-pub struct Running(Rc<RefCell<Option<Outcome>>>);
+pub struct Running(Rc<RefCell<Option<Outcome>>>, Plans);
+
+/// The lines of the plans that a command has shown.
+type Plans = Rc<RefCell<Vec<String>>>;
 
 impl Running {
     pub fn has_ended(&self) -> bool {
         self.0.borrow().is_some()
+    }
+
+    pub fn plan(&self) -> String {
+        self.1.borrow().join("\n")
     }
 
     pub fn finish(self, world: &mut World) -> Outcome {
@@ -29,10 +36,11 @@ impl Running {
 }
 
 /// `--yes`
-struct Yes;
+struct Yes(Plans);
 
 impl Terminal for Yes {
-    fn confirm(&mut self, _: &Plan) -> Result<(), String> {
+    fn confirm(&mut self, plan: &Plan) -> Result<(), String> {
+        self.0.borrow_mut().extend_from_slice(&plan.lines);
         Ok(())
     }
 }
@@ -40,6 +48,18 @@ impl Terminal for Yes {
 /// Starts a command with these hosts as its seeds.
 pub fn start(
     world: &mut World,
+    hosts: &[HostId],
+    login: (&str, &str),
+    command: impl FnOnce(&mut Operator) -> Outcome + 'static,
+) -> Running {
+    let host = world.operator();
+    start_on(world, host, hosts, login, command)
+}
+
+/// The same on this host.
+pub fn start_on(
+    world: &mut World,
+    host: HostId,
     hosts: &[HostId],
     (user, password): (&str, &str),
     command: impl FnOnce(&mut Operator) -> Outcome + 'static,
@@ -51,11 +71,11 @@ pub fn start(
     let login = Some(Login { user: Some(user.into()), password: password.into() });
     let options = Options { timeout: Duration::from_secs(2), ..Options::default() };
     let access = Access { options, password: login.clone(), login, dir: None };
-    let (host, running) = (world.operator(), Running(Rc::default()));
-    let slot = Rc::clone(&running.0);
+    let running = Running(Rc::default(), Rc::default());
+    let (slot, plans) = (Rc::clone(&running.0), Rc::clone(&running.1));
     world.report.count("commands of `redoubt group`", 1);
     world.sim.spawn(host, "group", move || {
-        let outcome = Operator::find(seeds, access, TIMEOUT_SECS, Box::new(Yes))
+        let outcome = Operator::find(seeds, access, TIMEOUT_SECS, Box::new(Yes(plans)))
             .and_then(|mut it| command(&mut it));
         slot.replace(Some(outcome));
     });

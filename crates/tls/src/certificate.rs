@@ -5,6 +5,7 @@
 
 use der::asn1::{Any, BitString, ObjectIdentifier};
 use der::oid::AssociatedOid;
+use der::oid::db::rfc4519;
 use der::{Decode, DecodeOwned, Encode, Sequence, Tag, Tagged};
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use x509_cert::Version;
@@ -90,6 +91,16 @@ impl Certificate {
 
     pub(crate) fn subject(&self) -> Option<Name> {
         self.body.subject.decode_as().ok()
+    }
+
+    /// `None` unless the subject has exactly one, in UTF-8 or a subset of it.
+    pub(crate) fn common_name(&self) -> Option<String> {
+        let subject = self.subject()?;
+        let [name] = Vec::from_iter(subject.iter().filter(|it| it.oid == rfc4519::CN))[..] else {
+            return None;
+        };
+        let text = String::from_utf8(name.value.value().to_vec()).ok();
+        text.filter(|text| name.value.tag() != Tag::BmpString && !text.contains('\0'))
     }
 
     pub(crate) fn extensions(&self) -> &[Extension] {

@@ -8,6 +8,7 @@
 mod certificate;
 mod channel;
 mod ciphers;
+mod encrypted;
 mod pem;
 mod policy;
 mod settings;
@@ -15,7 +16,8 @@ mod tickets;
 mod trust;
 mod version1;
 
-pub use channel::{Channel, Wire};
+pub use channel::Channel;
+pub use encrypted::Wire;
 pub use settings::{
     ClientAuth, ClientOptions, ClientSettings, Files, ServerOptions, ServerSettings, Settings,
     Trust,

@@ -285,7 +285,11 @@ pub fn current_master(sentinel: &mut Client, name: &str) -> Result<(Instance, Cl
         [host, port] => text(port).parse().ok().map(|port| Address::new(text(host), port)),
         _ => None,
     };
-    let (address, config_epoch) = (named.zip(entry.number("config-epoch")))
+    // With two sites, a takeover begins a generation that outranks every epoch of the old one.
+    let tenure = entry.get("sync-tenure").split_once('.').and_then(|(generation, epoch)| {
+        generation.parse::<u64>().ok()?.checked_mul(1 << 28)?.checked_add(epoch.parse().ok()?)
+    });
+    let (address, config_epoch) = (named.zip(tenure.or(entry.number("config-epoch"))))
         .ok_or_else(|| Failure::other("its reply is malformed"))?;
     let mut claim = Claim::sole_master(address, config_epoch, Liveness::Up);
     if claim.address == entry.address() {

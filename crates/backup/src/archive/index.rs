@@ -76,6 +76,9 @@ pub struct Writer {
     pub time: i64,
     /// Others may take over after so long without a new generation. 0: it has stopped.
     pub lease_ms: u64,
+    /// The generation of the master's sync record at its takeover; 0 if that is unknown.
+    #[serde(default)]
+    pub sync_generation: u64,
 }
 
 impl Writer {

@@ -27,12 +27,16 @@ const REPORT_MS: u64 = 2500;
 const RECOVERY_MS: u64 = 20_000;
 
 /// What a Redoubt master says of the writer. Asking it costs no request to the store.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct Testimony {
     /// The followers that read the master's stream, whatever archive they write.
     pub followers: u64,
     /// The last point that one has reported, in Unix seconds.
     pub point: Option<i64>,
+    /// The generation of its sync record; 0 without one, and in a cluster.
+    pub sync_generation: u64,
+    /// Its group has two sites, so the other one may have taken over.
+    pub has_sites: bool,
 }
 
 pub enum Step {
@@ -235,13 +239,20 @@ impl Lease {
         }
     }
 
+    fn sync_generation(&self) -> u64 {
+        self.witness.map_or(0, |(it, _)| it.sync_generation)
+    }
+
     fn is_vacant(&self) -> bool {
         let Some(seen @ Seen { index: Index { writer, .. }, .. }) = &self.seen else { return true };
         let is_followed = self.witness.is_some_and(|(it, _)| it.followers > 0);
         let is_recovering =
             is_followed && self.failed_at.is_some_and(|at| self.now.since(at) < RECOVERY_MS);
         let is_gone = seen.has_dead_writer || !writer.is_running(self.now.unix);
+        // The writer may be in a site that was given up, and go on with the old master for good.
+        let is_outdated = (1..self.sync_generation()).contains(&writer.sync_generation);
         writer.lease_ms == 0
+            || (is_outdated && !is_followed)
             || (!seen.is_fresh && !is_followed && self.failed_at.is_none() && is_gone)
             || (!is_recovering && self.now.since(seen.since) >= writer.lease_ms)
     }
@@ -274,6 +285,12 @@ impl Lease {
         let Some(Seen { index, is_fresh, .. }) = &self.seen else {
             return Ok(Step::FindStranger);
         };
+        let is_replaced =
+            |it: Testimony| it.has_sites && it.sync_generation < index.writer.sync_generation;
+        anyhow::ensure!(
+            !self.witness.is_some_and(|(it, _)| is_replaced(it)),
+            "The other site has taken over and writes the archive, so this site's writes have no backup"
+        );
         if self.is_vacant() {
             return Ok(self.take_over(index.clone()));
         }
@@ -287,6 +304,7 @@ impl Lease {
     fn take_over(&self, mut index: Index) -> Step {
         self.round.layout.iter().for_each(|layout| index.source.update(&layout.identity));
         index.writer.term = index.generation + 1;
+        index.writer.sync_generation = self.sync_generation();
         index.writer.lease_ms = self.options.lease_ms(self.options.interval_ms());
         // A full store may have room for this one small write, after which objects can be deleted.
         index.expire(self.now.unix, self.options.keep_ms(), &BTreeSet::new());

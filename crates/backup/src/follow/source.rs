@@ -177,6 +177,7 @@ impl Source {
         };
         let others = (card.roster.iter().flat_map(|roster| roster.active()))
             .filter(|it| it.id != card.me.id && it.shard() == card.me.shard())
+            .filter(|it| it.site == card.me.site)
             .filter(|it| it.place.is_none() || it.shard().is_some());
         topology::ask_all(&Vec::from_iter(others), |it| {
             let address = Address::new(&it.host, it.data_port);

@@ -86,7 +86,9 @@ impl Standby {
         let info = Info::parse(&text(&link.client.call_ok(&["INFO", "replication"]).ok()?));
         self.witness = Some(info.is_master().then_some(link)?);
         let followers = info.number("backup_followers").unwrap_or(0);
-        Some(Testimony { followers, point: info.int("backup_newest_time") })
+        let sync_generation = info.number("sync_generation").unwrap_or(0);
+        let (point, has_sites) = (info.int("backup_newest_time"), info.has("sync_sites"));
+        Some(Testimony { followers, point, sync_generation, has_sites })
     }
 
     fn read(&self, known: Option<u64>) -> Result<Reading> {

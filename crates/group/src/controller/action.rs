@@ -54,8 +54,17 @@ pub enum Action {
     SetVoters {
         /// It must not join the in-sync set yet.
         awaits_seat: bool,
-        /// The number of machines; 0 if there may be other voters.
+        /// The number of machines in its site; 0 if there may be other voters.
         count: usize,
+    },
+    /// Tell the data node about the sites.
+    SetSite {
+        /// The group has machines in another site.
+        has_other: bool,
+        /// See [`Formation::is_switch_target`](crate::formation::Formation::is_switch_target).
+        is_switch_target: bool,
+        /// See [`Standby::keeps_up`](crate::wire::Standby::keeps_up).
+        keeps_up: bool,
     },
     /// Run a command on it, in the background.
     Run(Command),
@@ -121,6 +130,8 @@ pub enum SentinelAction {
         has_auto_timeout: bool,
         /// Other servers take part in sync mode only if they ask for it.
         needs_consent: bool,
+        /// The data nodes and sentinels of the other site.
+        distant: Vec<At>,
     },
     /// The master, which is this machine's node, is to be known by this address.
     Readdress(At),

@@ -3,7 +3,7 @@
 use super::action::{Action, Level};
 use super::readings::Readings;
 use crate::verdict::{Finding, Severity, State, Status};
-use crate::wire::{Card, Code, Id, Roster, show_id};
+use crate::wire::{Card, Code, Id, Roster, Standby, show_id, show_site};
 use std::collections::BTreeMap;
 use stdx::MonoMs;
 
@@ -31,6 +31,7 @@ pub struct Logging {
     /// No failure has lasted since the log called the group ok.
     has_said_ok: bool,
     was_copy: bool,
+    was_standby: bool,
 }
 
 impl Logging {
@@ -50,6 +51,12 @@ impl Logging {
             let line = format!(
                 "This machine counts as a copy, and is {role}. Clients connect to port {port}"
             );
+            out.push(Action::Log(Level::Notice, line));
+        }
+        let is_standby = health.standby.is_some_and(Standby::keeps_up);
+        if !std::mem::replace(&mut self.was_standby, is_standby) && is_standby {
+            let site = show_site(&card.me.site);
+            let line = format!("This machine keeps up with the master, in the standby site {site}");
             out.push(Action::Log(Level::Notice, line));
         }
         if local.has_router

@@ -6,7 +6,7 @@ use super::isolation::Isolation;
 use super::readings::Readings;
 use crate::verdict::{has_slow_disk, is_impaired, successor_of_differing_master};
 use crate::view::{ReplicaSet, View};
-use crate::wire::{Card, Health, Id, Machine, Order};
+use crate::wire::{Card, Health, Id, Machine, Order, Standby};
 use stdx::MonoMs;
 
 /// By then the other machines have tested their disks too, even those that do not say so. If they share the full one, no successor could be elected.
@@ -80,10 +80,12 @@ impl Response {
     /// Every machine of the set extends its backlog, because any may be master when the absent one returns.
     fn keep_log(&mut self, set: ReplicaSet, me: Id, out: &mut Vec<Action>) {
         let is_away = |id| {
-            set.view.card(id).is_none_or(|card| !card.health.is_copy())
+            let follows = |it: &Health| it.is_copy() || it.standby.is_some_and(Standby::keeps_up);
+            set.view.card(id).is_none_or(|card| !follows(&card.health))
                 || set.view.vitals(id).is_some_and(|it| it.is_stopping)
         };
-        let is_wanted = !set.is_spares() && set.machines().any(|it| it.id != me && is_away(it.id));
+        let mut machines = set.machines().chain(set.view.standbys());
+        let is_wanted = !set.is_spares() && machines.any(|it| it.id != me && is_away(it.id));
         if std::mem::replace(&mut self.has_extended_backlog, is_wanted) != is_wanted {
             let line = match is_wanted {
                 true => "This machine extends its backlog while another is away",
@@ -143,7 +145,7 @@ fn should_hand_over(view: &View, me: Id) -> bool {
     let leads = |it: &Health| it.is_master && it.is_sync && it.is_member;
     let has_bad_disk = |it: &Card| !it.health.can_save() || has_slow_disk(view, &it.me);
     view.card(me).is_some_and(|card| leads(&card.health) && has_bad_disk(card))
-        && view.is_majority(voters().count())
+        && view.is_majority(|id| voters().any(|it| it.me.id == id))
         && voters().all(|it| !it.health.is_master)
         && voters().any(|it| it.health.is_copy() && !is_impaired(view, &it.me))
 }
@@ -151,7 +153,7 @@ fn should_hand_over(view: &View, me: Id) -> bool {
 /// Whether every other machine that answers has tested its disk since it heard that the disk of `me` has failed.
 fn have_others_tested(view: &View, me: Id) -> bool {
     let has_tested = |id| view.vitals(id).is_some_and(|it| it.disk_tested_after.contains(&me));
-    view.cards().all(|it| it.me.id == me || has_tested(it.me.id))
+    view.cards().all(|it| it.me.id == me || view.is_standby(&it.me) || has_tested(it.me.id))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::action::{Action, At, Command, SentinelAction};
 use super::readings::{Monitored, Options, Readings};
 use crate::formation::Formation;
 use crate::view::balance;
-use crate::wire::{Health, MACHINES_MAX, Machine, Report, Roster};
+use crate::wire::{Health, MACHINES_MAX, Machine, Report, Roster, Standby};
 use stdx::MonoMs;
 
 /// The default of `down-after-milliseconds` in sync mode, where a needless failover loses nothing, and otherwise.
@@ -70,18 +70,23 @@ impl Upkeep {
     ) {
         let is_running = local.has_data_node && local.has_sentinel && !local.lacks_master;
         let Some(roster) = formation.saved().roster.as_ref().filter(|_| is_running) else { return };
-        let (health, count, mut is_misled) = (formation.health(), roster.active().count(), false);
+        let (health, mut is_misled) = (formation.health(), false);
         out.push(Action::SetAutoTimeout(self.has_auto_timeout(formation)));
         if roster.sharding.is_some() {
             // Any node of the cluster may vote.
             out.push(Action::SetVoters { awaits_seat: false, count: 0 });
         } else {
+            out.push(Action::SetSite {
+                has_other: formation.has_other_site(),
+                is_switch_target: formation.is_switch_target(),
+                keeps_up: health.standby.is_some_and(Standby::keeps_up),
+            });
             out.push(Action::SetVoters {
                 awaits_seat: health.awaits_seat(),
-                count: if roster.has_guests { 0 } else { count },
+                count: if roster.has_guests { 0 } else { formation.neighbours().len() },
             });
             // The sentinel would learn a loopback address for this machine's node, and send the replicas there.
-            if formation.me().host.is_empty() && count > 1 {
+            if formation.me().host.is_empty() && roster.active().count() > 1 {
                 return;
             }
             is_misled = self.is_misled(local, monitored, formation);
@@ -169,6 +174,10 @@ impl Upkeep {
             machines: formation.machines().into_iter().map(addresses).collect(),
             has_auto_timeout: self.has_auto_timeout(formation),
             needs_consent: !roster.has_guests,
+            distant: (formation.machines().into_iter())
+                .filter(|it| it.site != formation.me().site)
+                .flat_map(|it| [it.data_address(), (it.host.clone(), it.sentinel_port)])
+                .collect(),
         }
     }
 
@@ -185,7 +194,7 @@ impl Upkeep {
             || machines.iter().filter(|it| it.id != formation.me().id && !it.host.is_empty());
         let nodes: Vec<At> =
             others().map(|it| it.data_address()).chain([self.own_address(formation)]).collect();
-        let is_whole = health.is_copy()
+        let is_whole = (health.is_copy() || (health.standby.is_some() && health.is_linked))
             && health.master.is_some()
             && !monitored.is_some_and(|it| it.misses_others);
         if self

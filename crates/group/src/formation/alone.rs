@@ -40,7 +40,11 @@ impl Formation {
 
     /// See [`Health::needs_no_seat`]. The third machine waits for its seat, which comes with the second one's.
     pub fn needs_no_seat(&self, health: &Health) -> bool {
-        health.voters == 1 && (health.is_member || self.member_cards().len() + 1 < MACHINES_MIN)
+        health.voters == 1 && (health.is_member || self.answering_neighbours() < MACHINES_MIN)
+    }
+
+    fn answering_neighbours(&self) -> usize {
+        1 + self.member_cards().iter().filter(|card| card.me.site == self.me.site).count()
     }
 
     /// Takes the card of a machine that has called, and has logged in.
@@ -53,6 +57,19 @@ impl Formation {
         };
         let had_this_place = theirs.alone_since.is_some()
             || theirs.active().any(|it| it.address() == self.me.address());
+        if !ours.is_same_group(theirs)
+            && !ours.is_established
+            && had_this_place
+            && theirs.name == ours.name
+            && card.health.standby.is_some()
+        {
+            self.refusal = Some(format!(
+                "This machine has begun a new group, but {} is a standby of the group {} that was here before. To go on with its \
+                 data, run `redoubt group accept-loss` there, move this directory away, and add that machine to --peers.",
+                card.me.address(),
+                show_id(theirs.group),
+            ));
+        }
         let is_older = theirs.name == ours.name && theirs.alone_since < ours.alone_since;
         if self.is_lone_founder() && !ours.is_same_group(theirs) && is_older && had_this_place {
             self.saved.was_displaced = true;

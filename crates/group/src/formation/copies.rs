@@ -47,9 +47,9 @@ impl Formation {
         )
     }
 
-    /// The machines that should have this one's data, with the health of those that answer.
+    /// The machines of this site that should have this one's data, with the health of those that answer.
     pub fn siblings(&self) -> BTreeMap<Id, Option<&Health>> {
-        self.machines()
+        self.neighbours()
             .into_iter()
             .filter(|it| self.is_sibling(it))
             .map(|it| (it.id, self.health_of(it.id)))

@@ -43,8 +43,11 @@ impl Formation {
                 return Ok(());
             }
         };
-        let mut view: Vec<Id> = peers.keys().copied().chain([self.me.id]).collect();
-        view.sort_unstable();
+        let machines = Vec::from_iter(peers.values().map(|peer| &peer.1.me).chain([&self.me]));
+        let view = super::sites::rank_founders(&machines)?;
+        if self.settings.source.is_some() && machines.iter().any(|it| it.site != self.me.site) {
+            return Err("With --from or --adopt, --peers must list one site. Add the standby site after the move.".into());
+        }
         match self.settings.expect {
             Some(1) if view.len() > 1 => {
                 self.problems.push(

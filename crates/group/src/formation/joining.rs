@@ -42,6 +42,9 @@ impl Formation {
             _ => None,
         });
         if let Some(group) = plain.max_by_key(|group| group.master.is_some()) {
+            if !self.me.site.is_empty() {
+                return Err("A Sentinel group cannot move in with --site. Add a standby site after the move.".into());
+            }
             if self.settings.sharding.is_some() {
                 return Err("A Sentinel group cannot move in with --shards. Found a new group, and restore a backup into it.".into());
             }
@@ -92,12 +95,15 @@ impl Formation {
             self.problems.push("Waiting for the group's first machine to serve.".into());
             return Ok(());
         }
+        if !self.fits_sites(&roster)? {
+            return Ok(());
+        }
         match self.pick_absent(&roster).cloned() {
             Some(absent) => {
                 roster.replace(&absent);
                 self.me.replaces = Some(absent.id);
             }
-            None if roster.active().count() >= most => {
+            None if roster.in_site(&self.me.site).count() >= most => {
                 return Err(format!(
                     "The group has {most} machines, which is the limit. Run `redoubt group remove` first."
                 ));
@@ -110,8 +116,8 @@ impl Formation {
 
     /// The silent machine whose place this one takes. If it was only away, it counts again when it returns.
     fn pick_absent<'a>(&self, roster: &'a Roster) -> Option<&'a Machine> {
-        let absent =
-            roster.active().filter(|it| it.id != self.me.id && self.card_of(it.id).is_none());
+        let local = roster.in_site(&self.me.site);
+        let absent = local.filter(|it| it.id != self.me.id && self.card_of(it.id).is_none());
         let absent =
             absent.filter(|it| it.zone() == self.me.zone() && !self.given_up.contains(&it.id));
         absent.max_by_key(|machine| {

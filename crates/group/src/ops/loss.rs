@@ -1,10 +1,12 @@
 //! `redoubt group accept-loss` and `confirm-loss`
 
 use super::takeover::Takeover;
-use super::{Call, Operation, Plan, Step, order_failover, spread};
+use super::{Call, Operation, Plan, Step, failover, order_failover, spread};
 use crate::verdict;
 use crate::view::{Phase, ReplicaSet, View};
-use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId, Sharding};
+use crate::wire::{
+    Card, Health, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId, Sharding, show_site,
+};
 use membership::Reason;
 use stdx::{MonoMs, plural};
 
@@ -26,6 +28,8 @@ pub struct AcceptLoss {
     attempt: usize,
     /// Present if the group was still moving in.
     takeover: Option<Takeover>,
+    /// Present if the standby site takes over: its machine with the most data.
+    standby: Option<Id>,
 }
 
 fn amount(Holding { keys, offset, .. }: Holding) -> String {
@@ -48,6 +52,34 @@ pub(super) fn holding(view: &View, machine: &Machine) -> String {
         Some(held) => format!("{state}, and had {}, {} s ago", amount(*held), held.age),
         None => format!("{state}, and may have all the data"),
     }
+}
+
+/// The machine of the standby site with the most data, unless one of the active site has as much.
+fn best_standby<'a>(set: ReplicaSet<'a>) -> Option<&'a Card> {
+    let loaded = set.view.cards().filter(|it| it.health.holding().is_some());
+    let merit = |it: &&Card| {
+        let Health { offset, standby, .. } = it.health;
+        (offset, !set.view.is_standby(&it.me), standby.and_then(|it| it.complete_at))
+    };
+    loaded.max_by_key(merit).filter(|it| set.view.is_standby(&it.me))
+}
+
+fn describe_takeover(view: &View, best: &Card) -> [String; 2] {
+    let (site, old) = (show_site(&best.me.site), show_site(view.active_site().unwrap_or_default()));
+    let loss = match best.health.standby.and_then(|it| it.complete_at).zip(best.clock) {
+        Some((at, now)) => format!(
+            "It has every write that was acknowledged until {} ago (Unix time {}). Later writes will be lost.",
+            verdict::show_lag(now.max(view.unix_ms).saturating_sub(at)),
+            at / 1000
+        ),
+        None => "It has not caught up since its start or its last full sync, so ANY NUMBER of writes may be lost.".into(),
+    };
+    [
+        format!("The standby site {site} will take over. {loss}"),
+        format!(
+            "If the site {old} is only cut off, it serves its own clients until the link returns, and then gives up those writes too."
+        ),
+    ]
 }
 
 /// A guest master does not count, because nothing tells whether it accepts writes.
@@ -79,7 +111,12 @@ impl AcceptLoss {
             lines.extend(
                 machines.iter().map(|it| format!("{indent}{} {}.", it.title(), holding(view, it))),
             );
-            if let Some(best) = set.cards().max_by_key(|it| (it.health.is_member, it.health.offset))
+            if let Some(best) = best_standby(set) {
+                lines.extend(describe_takeover(view, best));
+                self.standby = Some(best.me.id);
+                self.survivors.push((None, best.me.id));
+            } else if let Some(best) =
+                set.cards().max_by_key(|it| (it.health.is_member, it.health.offset))
             {
                 self.survivors.push((set.shard, best.me.id));
             } else if let Some(shard) = set.shard {
@@ -95,7 +132,9 @@ impl AcceptLoss {
             }
             self.lost.get_or_insert_default();
         }
-        lines.push("Writes that only the absent machines have will be lost.".into());
+        if self.standby.is_none() {
+            lines.push("Writes that only the absent machines have will be lost.".into());
+        }
         Step::Confirm(Plan { lines, is_output: false })
     }
 
@@ -103,7 +142,11 @@ impl AcceptLoss {
     fn revive(&mut self, now: MonoMs, view: &View) -> Option<Step> {
         self.survivors.retain(|(shard, _)| lacks_master(&view.set(*shard)));
         Some(match (self.survivors.first()?.0, self.ordered_at) {
-            (None, None) => order_failover(view, "ACCEPT-LOSS", &mut self.attempt, UNTIL),
+            (None, None) => match self.standby {
+                // Its sentinel hears it, and so picks no machine that has less than the plan says.
+                Some(id) => Step::send(id, failover(view, "ACCEPT-LOSS"), UNTIL),
+                None => order_failover(view, "ACCEPT-LOSS", &mut self.attempt, UNTIL),
+            },
             (Some(_), at) if at.is_none_or(|at| now.since(at) >= RETRY_MS) => {
                 let calls = self
                     .survivors

@@ -103,8 +103,7 @@ impl Operation for Rotate {
         }
         self.is_saved = true;
         // A new secret needs most machines, and the disk of each one that answers.
-        let can_renew = view.is_majority(view.cards().count())
-            && view.cards().all(|card| card.health.can_save());
+        let can_renew = view.hears_most() && view.cards().all(|card| card.health.can_save());
         if can_renew && view.cards().any(|card| view.accepts_old_secret(&card.me)) {
             return Step::Wait("the machines have new secrets".into());
         }

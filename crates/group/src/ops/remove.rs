@@ -63,7 +63,7 @@ impl Remove {
                 Err(Step::blocked(set, "Nothing was changed. "))
             }
             (None, _) => Ok(Stage::Removing),
-            _ if set.is_spares() => Ok(Stage::Removing),
+            _ if set.is_spares() || view.is_standby(machine) => Ok(Stage::Removing),
             (Some(_), Some((layout, shard))) => {
                 check_successor(layout, shard, machine).map(|()| Stage::Leaving)
             }
@@ -80,7 +80,7 @@ impl Remove {
 
     fn done(&self, view: &View) -> Step {
         let (machine, count) =
-            (&self.machine, view.roster.active().filter(|it| it.id != self.machine.id).count());
+            (&self.machine, view.machines().filter(|it| it.id != self.machine.id).count());
         let name = if machine.host.is_empty() { show_id(machine.id) } else { machine.title() };
         let mut text = format!(
             "Removed {name}, and revoked its login. The group has {}.",
@@ -135,7 +135,8 @@ fn check_successor(layout: &Layout, shard: ShardId, machine: &Machine) -> Result
 
 /// Whether the set is about to move a departed machine's vote. Until then it survives less than its size suggests.
 fn is_moving_votes(set: ReplicaSet) -> bool {
-    let able = set.view.cards().filter(|card| card.health.can_save()).count();
+    let counted = set.view.cards().filter(|card| !set.view.is_standby(&card.me));
+    let able = counted.filter(|card| card.health.can_save()).count();
     let is_complete = able == set.view.size() && (set.shard.is_none() || able >= MACHINES_MIN);
     match set.votes() {
         Some(votes) if votes.survive(0) => votes.stale > 0 && able >= MACHINES_MIN,

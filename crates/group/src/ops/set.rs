@@ -59,6 +59,11 @@ impl Operation for Set {
                 "Nothing was changed. A group with shards is always in sync mode.".into(),
             );
         }
+        if view.roster.sites().len() > 1 && self.is_mode() && self.value != "sync" {
+            return Step::Refuse(
+                "Nothing was changed. A group with a standby site is always in sync mode.".into(),
+            );
+        }
         if self.is_mode() && self.value == "auto" {
             return Step::Refuse(
                 "Nothing was changed. A group of machines is in sync or async mode.".into(),

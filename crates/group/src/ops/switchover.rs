@@ -1,9 +1,9 @@
 //! `redoubt group switchover`
 
-use super::{Call, Operation, Step, order_failover};
+use super::{Call, Operation, Step, order_failover, site_switch};
 use crate::verdict;
 use crate::view::{ReplicaSet, View};
-use crate::wire::{Id, Machine, Order, Request};
+use crate::wire::{Card, Id, Machine, Order, Request};
 use std::collections::BTreeSet;
 use stdx::{MonoMs, show_host_port};
 
@@ -20,6 +20,8 @@ pub struct Switchover {
     old: Option<Master>,
     ordered_at: Option<MonoMs>,
     attempt: usize,
+    /// The last step only prepared a switch to the standby site.
+    is_preparing: bool,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -34,6 +36,11 @@ fn master_of(set: ReplicaSet) -> Option<Master> {
     set.serving().map(|card| Master::Machine(card.me.id)).or_else(guest)
 }
 
+fn hand_over(master: &Card, to: &Machine) -> Step {
+    let words = format!("FAILOVER TO {} {} TIMEOUT {TIMEOUT_MS}", to.host, to.data_port);
+    Step::send(master.me.id, Call::Data(words.split(' ').map(String::from).collect()), UNTIL)
+}
+
 impl Switchover {
     /// Without `to`, the best machine takes over.
     pub fn new(to: Option<Machine>) -> Switchover {
@@ -43,9 +50,15 @@ impl Switchover {
     /// Sentinels choose the successor in a plain group. A shard has none, so there the order goes to the successor.
     fn order(&mut self, set: ReplicaSet) -> Step {
         let view = set.view;
+        self.is_preparing = false;
         let replicas = set.copies().filter(|card| !card.health.is_master).map(|card| &card.me);
         let best = replicas.min_by_key(|it| verdict::is_impaired(view, it));
         match (self.to.as_ref(), set.serving()) {
+            (Some(to), Some(master)) if view.is_standby(to) => {
+                let step = site_switch::prepare(view, master, to);
+                self.is_preparing = step.is_some();
+                step.unwrap_or_else(|| hand_over(master, to))
+            }
             (Some(to), _) if !set.is_copy(to.id) => {
                 let why =
                     format!("{} does not count as a copy, so it cannot take over.", to.title());
@@ -56,15 +69,7 @@ impl Switchover {
                 Some(to) => Step::send(to.id, Call::Request(Request::Order(Order::Promote)), UNTIL),
                 None => Step::NotYet("No replica counts as a copy.".into()),
             },
-            (Some(to), Some(master)) if master.health.is_sync => {
-                let words =
-                    format!("FAILOVER TO {} {} TIMEOUT {TIMEOUT_MS}", to.host, to.data_port);
-                Step::send(
-                    master.me.id,
-                    Call::Data(words.split(' ').map(String::from).collect()),
-                    UNTIL,
-                )
-            }
+            (Some(to), Some(master)) if master.health.is_sync => hand_over(master, to),
             (Some(_), _) => {
                 Step::Refuse("--to needs sync mode, and a master that is a machine.".into())
             }
@@ -131,10 +136,15 @@ impl Operation for Switchover {
                 self.order(set)
             }
             (Some(master), _) if self.old.as_ref() != Some(&master) => {
-                if is_settled(set) {
-                    self.finish(set, &master)
-                } else {
+                let was_distant =
+                    |old: &Master| view.standbys().any(|it| *old == Master::Machine(it.id));
+                if !is_settled(set) {
                     Step::Wait(UNTIL.into())
+                } else if self.old.as_ref().is_some_and(was_distant) && !site_switch::has_ended(set)
+                {
+                    Step::Wait("the votes and copies are in the new master's site".into())
+                } else {
+                    self.finish(set, &master)
                 }
             }
             (Some(Master::Machine(_)), Some(at)) if now.since(at) >= RETRY_MS => self.order(set),
@@ -143,7 +153,9 @@ impl Operation for Switchover {
     }
 
     fn note_sent(&mut self, now: MonoMs) {
-        self.ordered_at = Some(now);
+        if !self.is_preparing {
+            self.ordered_at = Some(now);
+        }
     }
 
     fn give_up(&mut self, _: &View, why: String) -> Result<String, String> {

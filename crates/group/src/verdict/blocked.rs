@@ -1,7 +1,7 @@
 //! Why writes are refused, and what ends that. Each text follows "Blocked, ".
 
 use crate::view::{Phase, ReplicaSet, View, balance};
-use crate::wire::{Health, show_id};
+use crate::wire::{Health, show_id, show_site};
 use membership::Reason;
 use stdx::printable;
 
@@ -39,7 +39,16 @@ fn follows_hidden_master(set: ReplicaSet) -> bool {
 /// Why a replica set does not serve, in the words of the machine that knows best.
 pub fn why_set_is_blocked(set: ReplicaSet) -> String {
     let advised = set.cards().filter_map(|it| Some((it.health.is_master, advice(&it.health)?)));
-    let why = if set.lacks_majority() {
+    let has_standby = set.view.standbys().any(|it| set.view.card(it.id).is_some());
+    let why = if let Some(site) =
+        set.view.active_site().filter(|_| set.lacks_majority() && has_standby)
+    {
+        format!(
+            "most machines of the active site {} do not answer. They may still serve behind a cut link. If that site is lost, \
+             make sure that its clients stay away, and run `redoubt group accept-loss` with --dir on a standby machine.",
+            show_site(site)
+        )
+    } else if set.lacks_majority() {
         MOST_ARE_DOWN.into()
     } else if let Phase::Following(source) = set.view.phase() {
         format!(

@@ -67,6 +67,20 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
     found.into_iter().map(|it| it.about(machine)).collect()
 }
 
+/// What would make a machine of the standby site a poor master.
+pub(super) fn flaws(view: &View, machine: &Machine) -> Vec<Finding> {
+    let Some(vitals) = view.vitals(machine.id) else { return Vec::new() };
+    let found = [
+        disk_error(vitals),
+        disk_space(vitals),
+        memory(view.set(None), vitals),
+        clock(view, vitals),
+        certificate(vitals),
+        ports(view, machine),
+    ];
+    found.into_iter().flatten().map(|it| it.about(machine)).collect()
+}
+
 /// Adds a hung disk to a machine's last verdict, since that disk may keep the machine from judging again.
 pub fn with_disk_error(status: Status, card: &Card) -> Status {
     let finding = disk_error(&card.health.vitals).filter(|_| status.state == State::Ok);
@@ -187,10 +201,10 @@ fn memory(set: ReplicaSet, vitals: &Vitals) -> Option<Finding> {
 }
 
 fn clock(view: &View, vitals: &Vitals) -> Option<Finding> {
-    let wrong = || vitals.clock_ahead.values().filter(|secs| secs.unsigned_abs() > CLOCK_SECS);
-    let ahead = wrong()
+    let is_wrong = |secs: &i64| secs.unsigned_abs() > CLOCK_SECS;
+    let ahead = (vitals.clock_ahead.values().filter(|secs| is_wrong(secs)))
         .min_by_key(|secs| secs.unsigned_abs())
-        .filter(|_| view.is_majority(wrong().count()))?;
+        .filter(|_| view.is_majority(|id| vitals.clock_ahead.get(&id).is_some_and(is_wrong)))?;
     let (side, when) = if *ahead > 0 { ("ahead of", "early") } else { ("behind", "late") };
     let secs = ahead.unsigned_abs();
     let text = format!(
@@ -210,6 +224,25 @@ fn certificate(vitals: &Vitals) -> Option<Finding> {
     };
     let text = format!("has a TLS certificate that {when}. Replace the files, and send it SIGHUP.");
     Some(Finding::warning(Code::Certificate, &text))
+}
+
+/// The next step of turning TLS on.
+pub(super) fn optional_tls(view: &View) -> Option<Finding> {
+    let titles = |holds: &dyn Fn(&Machine) -> bool| {
+        let titles =
+            Vec::from_iter(view.roster.active().filter(|it| holds(it)).map(Machine::title));
+        (!titles.is_empty()).then(|| titles.join(", "))
+    };
+    let optional = titles(&|it| view.vitals(it.id).is_some_and(|it| it.is_tls_optional))?;
+    let text = match titles(&|it| !it.has_tls) {
+        Some(plain) => format!(
+            "The machines do not use TLS between them yet. Restart {plain} with certificates and tls-optional, one at a time."
+        ),
+        None => format!(
+            "Connections without TLS are still accepted. Once every client uses TLS, restart {optional} without tls-optional, one at a time."
+        ),
+    };
+    Some(Finding::warning(Code::TlsOptional, &text))
 }
 
 /// A machine that cannot reach the same port of several others, which do reach each other, is the one with the fault.

@@ -123,6 +123,20 @@ pub struct Status {
     /// Since when every copy has been compared, in Unix milliseconds; 0 for never. Only the metrics carry it.
     #[serde(skip)]
     pub verified_at: u64,
+    /// The machines of the standby site. Only the metrics carry it.
+    #[serde(skip)]
+    pub standbys: Vec<StandbyStatus>,
+}
+
+/// One machine of the standby site.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StandbyStatus {
+    /// Its ID.
+    pub machine: Id,
+    /// Its site, as people see it.
+    pub site: String,
+    /// See [`Standby::lag_ms`](crate::wire::Standby::lag_ms). `None` too if it does not answer.
+    pub lag_ms: Option<u64>,
 }
 
 const STATE: &str = "group-state";

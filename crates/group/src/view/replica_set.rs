@@ -4,7 +4,7 @@ use super::{Phase, View};
 use crate::wire::{Card, Id, Lead, Machine, ShardId, Verification};
 use membership::Reason;
 
-/// A shard, or all machines of a plain group.
+/// A shard, or the active site of a plain group.
 #[derive(Clone, Copy)]
 pub struct ReplicaSet<'a> {
     /// The whole group.
@@ -34,7 +34,7 @@ impl Votes {
 impl<'a> ReplicaSet<'a> {
     /// Its active machines.
     pub fn machines(self) -> impl Iterator<Item = &'a Machine> {
-        self.view.roster.active().filter(move |it| it.shard() == self.shard)
+        self.view.machines().filter(move |it| it.shard() == self.shard)
     }
 
     /// The cards of those that answer.
@@ -95,10 +95,9 @@ impl<'a> ReplicaSet<'a> {
             Some(layout) => {
                 layout.machine(id).is_some_and(|it| it.is_copy && it.shard == self.shard)
             }
-            None => self
-                .view
-                .card(id)
-                .is_some_and(|card| card.health.is_copy() && !self.is_left_out(card)),
+            None => self.view.card(id).is_some_and(|card| {
+                card.health.is_copy() && !self.view.is_standby(&card.me) && !self.is_left_out(card)
+            }),
         }
     }
 
@@ -146,7 +145,7 @@ impl<'a> ReplicaSet<'a> {
         self.view.phase() == Phase::Established
             && self.view.layout().is_none()
             && self.serving().is_none()
-            && !self.view.is_majority(self.cards().count())
+            && !self.view.hears_most()
     }
 
     /// Whether an absent machine may have writes that no other has, or a vote that nothing replaces.

@@ -58,6 +58,8 @@ pub enum Request {
     ConfirmLoss(Loss),
     /// Found a group without data, whatever the archive holds.
     StartEmpty,
+    /// Ask the master to wait for this machine of the standby site for a while, so that it can take over.
+    PrepareSwitch,
 }
 
 /// What a machine says of itself. Its promise and its roster are on its disk.
@@ -232,6 +234,7 @@ impl Request {
             Request::Status
             | Request::ConfirmLoss(_)
             | Request::StartEmpty
+            | Request::PrepareSwitch
             | Request::Verify(_)
             | Request::Cutover(_)
             | Request::TakeOver(..)

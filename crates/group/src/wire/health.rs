@@ -1,6 +1,6 @@
 //! What a machine's data node and sentinel report.
 
-use super::{Report, Vitals};
+use super::{Report, Standby, Vitals};
 use membership::Reason;
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,9 @@ pub struct Health {
     /// Present with `--shards`, once the data node runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<Box<Report>>,
+    /// Present in the standby site.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Standby>,
     /// Its disk, memory and clock.
     #[serde(deserialize_with = "super::or_default")]
     pub vitals: Vitals,
@@ -110,7 +113,7 @@ impl Health {
         self.shards.as_ref().is_some_and(|it| !it.has_routes || !has_router)
     }
 
-    /// What keeps it from counting as a copy.
+    /// What keeps it from counting as a copy, or in the standby site from following the master.
     pub fn why_no_copy(&self) -> Option<&str> {
         Some(match () {
             () if self.is_copy() || self.follows_source || self.is_spare() => return None,
@@ -122,6 +125,8 @@ impl Health {
             }
             () if self.run_id.is_empty() => "starting",
             () if self.is_loading => "loading",
+            () if self.standby.is_some() && self.is_linked => return None,
+            () if self.standby.is_some() => "no link to the master",
             () if self.source.is_some() => "not in step with the source",
             () if self.is_sync && self.awaits_seat() => "its vote is not seated yet",
             () if self.trouble.reason == Reason::None => "no link to the master",

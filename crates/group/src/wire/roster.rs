@@ -14,7 +14,7 @@ use stdx::{Address, printable};
 
 /// The fewest machines that survive the loss of one.
 pub const MACHINES_MIN: usize = 3;
-/// The most.
+/// The most in one site.
 pub const MACHINES_MAX: usize = 7;
 /// Replaced machines that may still return. Older ones are removed.
 const REPLACED_MAX: usize = 8;
@@ -51,6 +51,9 @@ pub struct Machine {
     /// Its last process could prove that it knows a password, which 0.5.0 cannot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub gives_proofs: bool,
+    /// Its last process accepted TLS.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_tls: bool,
     /// Empty until it knows its address.
     pub host: String,
     /// The router's port.
@@ -64,6 +67,9 @@ pub struct Machine {
     /// Present with `--shards`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub place: Option<Place>,
+    /// Its `--site`, which never changes. Empty for the default site.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub site: String,
 }
 
 impl Machine {
@@ -100,6 +106,7 @@ impl Machine {
     /// Its texts end up in commands and configuration lines.
     pub(crate) fn is_valid(&self) -> bool {
         (self.host.is_empty() || is_host(&self.host))
+            && (self.site.is_empty() || is_name(&self.site))
             && self.hashes().all(|hash| is_hash(hash))
             && self.serial < u64::MAX / 2
     }
@@ -298,9 +305,12 @@ impl Roster {
             if self.machines.get(&machine.id).is_none_or(|own| rank(own) < rank(machine)) {
                 self.machines.insert(machine.id, machine.clone());
             }
-            // A machine of 0.5.0 passes an entry on without this field.
+            // A machine of 0.5.0 passes an entry on without these fields.
             let same = self.machines.get_mut(&machine.id).filter(|own| rank(own) == rank(machine));
-            same.into_iter().for_each(|own| own.gives_proofs |= machine.gives_proofs);
+            if let Some(own) = same {
+                own.gives_proofs |= machine.gives_proofs;
+                own.has_tls |= machine.has_tls;
+            }
         }
         for (id, serial) in &other.replaced {
             let own = self.replaced.entry(*id).or_insert(*serial);

@@ -15,6 +15,9 @@ pub struct InSyncSet {
     pub stamp: [u64; 3],
     /// The members.
     pub incarnations: Vec<Id>,
+    /// The master's site.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub site: String,
 }
 
 /// A machine's TLS certificates, as short hashes of public keys.
@@ -109,6 +112,9 @@ pub struct Vitals {
     pub backup_gaps: u64,
     /// The seconds until its TLS certificate expires.
     pub certificate_left: Option<u64>,
+    /// `tls-optional`
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_tls_optional: bool,
     /// Its certificates in force.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trust: Option<Trust>,

@@ -9,7 +9,8 @@ impl Ha<'_> {
         let now = self.now();
         let fork = self.log.ids().fork().map(|(replid, end)| (replid.to_string(), end));
         let mut introduction = self.role.ask(|role| role.introduction(now, has_written, fork));
-        introduction.appointment = self.appointment().filter(|_| !self.is_replica());
+        introduction.appointment =
+            if self.is_replica() { self.relayed_appointment() } else { self.appointment() };
         if self.plane.is_cluster() {
             introduction.node = self.drive_cluster(|machine, _| machine.myid()).to_string();
         }

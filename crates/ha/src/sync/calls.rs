@@ -200,6 +200,7 @@ impl SyncDriver {
         if self.exchange.is_some()
             || !self.agent.is_active()
             || is_unbound_auto
+            || self.agent.is_standby()
             || (self.agent.hears_most_voters(is_recent) && !self.agent.needs_release())
         {
             return Vec::new();

@@ -480,7 +480,8 @@ impl SyncDriver {
 
     /// Only for a machine, whose group keeps the log for it. Elsewhere the old link may be the only way around a full sync.
     fn redial_after_isolation(&mut self, ha: &Ha<'_>, now: MonoMs) {
-        if !self.agent.hears_most_voters(|_| true) || self.agent.leader().is_none() {
+        let hears_voters = self.agent.is_standby() || self.agent.hears_most_voters(|_| true);
+        if !hears_voters || self.agent.leader().is_none() {
             self.isolated_at = Some(now);
         } else if self.isolated_at.take_if(|at| now.since(*at) >= REDIAL_MS.0).is_some()
             && ha.sync.is_machine.load(SeqCst)

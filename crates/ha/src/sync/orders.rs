@@ -17,6 +17,9 @@ const BLOCKED: &str =
 impl Ha<'_> {
     /// Judges a CONFIG SET of `replication-mode`. A blocked master that cannot change its record would do nothing.
     pub fn check_mode_change(&self, mode: ReplicationMode) -> Result<(), &'static str> {
+        if mode != ReplicationMode::Sync && self.has_other_site() {
+            return Err("a group with a standby site is always in sync mode");
+        }
         let shown = lock(&self.sync.published);
         let is_blocked =
             shown.is_bound && !self.is_replica() && self.sync.access() != Access::Serve;

@@ -89,11 +89,14 @@ impl Adapter for Sentinel {
                 machines,
                 has_auto_timeout,
                 needs_consent,
+                distant,
             } => {
                 let machines = Machines {
                     addresses: machines.clone(),
                     has_auto_timeout: *has_auto_timeout,
                     needs_consent: *needs_consent,
+                    site: self.options.site.clone(),
+                    distant: distant.clone(),
                 };
                 let (before, settings) = (
                     self.settings.as_ref(),

@@ -5,7 +5,7 @@
 
 use super::{Agent, Since};
 use crate::call::LISTEN_MS;
-use crate::{Ballot, Member, Record, Request, Stamp, Summary};
+use crate::{Ballot, Member, Poll, Record, Request, Stamp, Summary};
 use std::cmp::Reverse;
 use stdx::MonoMs;
 
@@ -193,8 +193,8 @@ impl Agent {
     }
 
     fn master_is_down(&self) -> bool {
-        let down =
-            || self.polls.values().filter(|poll| poll.master_is_down && self.is_current(poll));
+        let counts = |poll: &&Poll| self.is_current(poll) && self.may_judge_master(poll);
+        let down = || self.polls.values().filter(|poll| poll.master_is_down).filter(counts);
         // A member that cannot take over goes on acknowledging.
         let is_asked = self.facts.unfit.is_none()
             && self.proposer.tenure().is_none()
@@ -221,13 +221,14 @@ impl Agent {
     }
 
     /// The node to go on with once every member has lost its data. The newest settings go before the longest log, so that the
-    /// loss brings no revoked login back.
+    /// loss brings no revoked login back. Only an operator moves the master to the standby site.
     pub(super) fn best_remaining(&self, record: &Record) -> Option<&Summary> {
         let was_master = |node: &Summary| {
             let master = record.master().or(record.members.first());
             node.is_master && master.is_some_and(|master| master.node == node.member.node)
         };
-        self.nodes().filter(|node| node.may_lead || was_master(node)).max_by_key(|node| {
+        let nodes = self.nodes().filter(|node| node.member.site == record.site());
+        nodes.filter(|node| node.may_lead || was_master(node)).max_by_key(|node| {
             (
                 self.settings_of(node),
                 node.position,

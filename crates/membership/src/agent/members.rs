@@ -3,7 +3,7 @@
 use super::lapse::{Lapses, Load};
 use super::pace::{Pace, Sample};
 use super::{Agent, Service, Since};
-use crate::{Id, Member, Record};
+use crate::{Id, Member, Record, Summary};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::MonoMs;
 
@@ -130,7 +130,8 @@ impl Agent {
     fn find_limping(&mut self, record: &Record) {
         let (now, mut limping, mut has_steady_member) = (self.now, Vec::new(), false);
         for (id, replica) in &mut self.members.replicas {
-            if !self.facts.acks.contains_key(id) {
+            let is_standby = |node: &Summary| node.member.site != self.facts.site.name;
+            if !self.facts.acks.contains_key(id) || self.roster.get(id).is_some_and(is_standby) {
                 continue;
             }
             // A master that stalls cannot time its replicas.
@@ -168,9 +169,10 @@ impl Agent {
         let members = self.roster.values().filter(|node| {
             is_member(node.member.incarnation) && !self.members.is_late(&node.member)
         });
-        let ranked: BTreeSet<(bool, u32, Id)> = members
-            .filter_map(|node| Some((node.is_impaired, node.priority?, node.member.incarnation)))
-            .collect();
+        let rank = |Summary { member, is_impaired, priority, .. }: &Summary| {
+            Some((!self.is_local(member), *is_impaired, (*priority)?, member.incarnation))
+        };
+        let ranked: BTreeSet<(bool, bool, u32, Id)> = members.filter_map(rank).collect();
         ranked.into_iter().map(|(.., id)| id).filter(|_| self.has_quorum()).collect()
     }
 
@@ -301,10 +303,11 @@ impl Agent {
             // New sentinels find the members by their names.
             let is_eligible = may_add
                 && (!record.is_auto || self.facts.auto.is_near(*id))
-                && self
-                    .roster
-                    .get(id)
-                    .is_some_and(|node| node.priority.is_some() && !node.member.name.is_empty());
+                && self.roster.get(id).is_some_and(|node| {
+                    node.priority.is_some()
+                        && !node.member.name.is_empty()
+                        && node.may_join_in(&self.facts.site.name)
+                });
             let Pace { has_paid, keeps_up, .. } = replica.pace;
             let keeps_up = keeps_up && self.now >= replica.readmit_at && !left_behind.contains(id);
             let is_dropped = replica.lapses.has_lapsed() && self.facts.drops_limping && !is_short;
@@ -325,7 +328,7 @@ impl Agent {
         let is_known = !self.in_cluster()
             || member.incarnation == self.facts.incarnation
             || self.facts.siblings.contains(&member.name);
-        is_known && !record.ledger.guests.contains(&member.name)
+        is_known && self.is_local(member) && !record.ledger.guests.contains(&member.name)
     }
 
     /// Whether writes should stop waiting for this member.
@@ -357,12 +360,15 @@ impl Agent {
                 && self.roster.get(&member.incarnation).is_some_and(|node| node.priority.is_none())
         };
         let is_late = |member: &Member| self.members.is_late(member);
+        let leaving = record.members.iter().filter(|it| self.is_left_in_other_site(it, record));
+        let leaving = Vec::from_iter(leaving.cloned());
         // Each rule has the number of copies that must remain, beside the record's minimum.
         type Rule<'a> = (usize, &'a dyn Fn(&Member) -> bool);
-        let rules: [Rule; 6] = [
+        let rules: [Rule; 7] = [
             (1, &is_late),
             (1, &is_unfit),
             (1, &is_distant),
+            (self.fewest_voters().min(2), &|member| leaving.contains(member) || is_late(member)),
             (1, &|member| self.members.is_slow(member) || is_late(member)),
             (2, &|member| self.holds_up_writes(member)),
             (2, &|member| self.leaves_behind(member.incarnation) || is_late(member)),

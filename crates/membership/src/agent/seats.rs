@@ -24,12 +24,13 @@ impl Agent {
         self.record().is_some_and(|record| record.is_quorum(|id| self.hears(id)))
     }
 
-    /// The reachable voters that may be listed.
+    /// The reachable voters that this node may list.
     pub(super) fn available_seats(&self) -> Vec<Seat> {
         let is_wanted =
             |name| self.facts.wanted_voters.as_ref().is_none_or(|names| names.contains(name));
         let mut seats: Vec<Seat> = Vec::new();
-        for poll in self.polls.values().filter(|poll| !poll.cannot_save && is_wanted(&poll.from)) {
+        let local = self.polls.values().filter(|poll| poll.site == self.facts.site.name);
+        for poll in local.filter(|poll| !poll.cannot_save && is_wanted(&poll.from)) {
             // One voter may be heard under two addresses.
             if seats.len() < VOTERS_MAX && seats.iter().all(|seat| seat.id != poll.vote.id) {
                 seats.push(Seat { name: poll.from.clone(), id: poll.vote.id });

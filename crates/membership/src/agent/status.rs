@@ -94,7 +94,7 @@ impl Agent {
             }
             None => self.facts.wants_sync.then(|| self.why_no_record()),
             Some(record) if self.service().is_some() => self.why_master_is_blocked(record),
-            Some(record) => self.why_not_in_sync(record),
+            Some(record) => self.why_standby().or_else(|| self.why_not_in_sync(record)),
         }?;
         Some(self.facts.disk_error.as_ref().map_or(trouble, |error| {
             Trouble::new(

@@ -31,6 +31,8 @@ pub struct Budget {
     pub releases: u8,
     /// Proposals to switch the record off.
     pub leaves: u8,
+    /// Operators' orders to accept a loss, with other voters.
+    pub takeovers: u8,
 }
 
 /// Node 0 starts as master, with the voters 0 to 2.
@@ -122,6 +124,7 @@ pub enum Step {
     SwitchOff(usize),
     /// Proposes that to the voters.
     Leave(usize),
+    AcceptLoss(usize, [usize; 3]),
 }
 
 /// A node's next incarnation and a voter's next ID are this much higher.
@@ -146,6 +149,7 @@ impl Budget {
             Step::LeasePeriod => &mut self.periods,
             Step::Release(_) => &mut self.releases,
             Step::Leave(_) => &mut self.leaves,
+            Step::AcceptLoss(..) => &mut self.takeovers,
             _ => return Some(self),
         };
         *count = count.checked_sub(1)?;
@@ -349,6 +353,10 @@ impl State {
                 self.records.insert(at, (Arc::new(record), COMMITTED));
             }
             Step::Leave(node) => self.amend(node, |record| record.is_on = false)?,
+            Step::AcceptLoss(node, list) => {
+                let contents = Record { voters: old.seats(list), ..Record::default() };
+                self.proposer(node).found(0, true, contents);
+            }
             Step::LeasePeriod => {
                 for node in self.nodes.iter_mut().map(Arc::make_mut) {
                     (node.has_granted, node.lead.has_lease, node.lead.lease_offset) =
@@ -407,6 +415,9 @@ impl State {
             return Some("a member lacks an acknowledged write");
         }
         let last = &self.current()[0].0;
+        if last.loss_epoch < self.loss_epoch {
+            return Some("a record from before a loss outranks the one that has announced it");
+        }
         let is_outranked = |node: &Node| node.proposer.floor() < last.ballot;
         if last.is_on && self.nodes.iter().any(|node| node.is_async_master() && is_outranked(node))
         {
@@ -534,6 +545,9 @@ impl Model for Group {
             self.master_steps(state, node, steps);
             steps.extend([true, false].map(|is_complete| Step::Restart { node, is_complete }));
             steps.push(Step::Wipe(node));
+            // A node with a tenure refuses the order.
+            let lists = self.lists.iter().filter(|_| !state.nodes[node].serves());
+            steps.extend(lists.map(|list| Step::AcceptLoss(node, *list)));
             if self.budget.releases > 0 {
                 steps.extend([Step::Release(node), Step::SwitchOff(node)]);
                 let others = (0..self.nodes).filter(|other| *other != node);
@@ -594,6 +608,14 @@ impl Model for Group {
                             .nodes
                             .iter()
                             .any(|node| node.is_async_master() && !node.log.is_empty())
+                },
+            ),
+            Property::sometimes(
+                "two sites serve after a takeover",
+                |group: &Group, state: &State| {
+                    let serving =
+                        state.nodes.iter().filter(|it| it.serves() && it.commit_offset() > 0);
+                    group.budget.takeovers == 0 || (state.loss_epoch > 0 && serving.count() > 1)
                 },
             ),
             Property::sometimes(

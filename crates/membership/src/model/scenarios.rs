@@ -78,6 +78,27 @@ fn the_voters_change() {
     group(2, 2, Budget { reseatings: 1, removals: 1, ..base() }, &[JointVoters]);
 }
 
+/// The last node is in another site, whose voters are not those of the first.
+fn sites(members: usize, nodes: usize, budget: Budget, rules: &[Rule]) {
+    check(|waived| Group { nodes, members, lists: &[[3, 4, 5]], budget, waived }, rules);
+}
+
+#[test]
+fn a_switch_moves_the_seats_to_another_site() {
+    sites(1, 2, Budget { additions: 1, reseatings: 1, ..base() }, &[]);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn the_old_site_campaigns_during_a_switch() {
+    sites(2, 2, Budget { reseatings: 1, removals: 1, campaigns: 2, ..base() }, &[JointVoters]);
+}
+
+#[test]
+fn a_takeover_outranks_the_site_that_was_cut_off() {
+    sites(1, 2, Budget { takeovers: 1, writes: 2, full_syncs: 1, additions: 1, ..base() }, &[]);
+}
+
 #[test]
 fn a_seal_races_the_old_voters() {
     group(
@@ -172,6 +193,7 @@ fn random_walks_through_larger_bounds_are_safe() {
             wipes: up_to(3),
             releases: up_to(3),
             leaves: up_to(1),
+            takeovers: 0,
         };
         let (nodes, members) = (3 + usize::from(up_to(1)), 3 - usize::from(up_to(2)));
         let lists = &[[0, 1, 2], [2, 3, 4], [5, 6, 7]];

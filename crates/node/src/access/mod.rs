@@ -7,6 +7,7 @@
 //! The crate `acl` has the rules themselves.
 
 pub(crate) mod announced;
+mod certificates;
 pub(crate) mod files;
 mod group_settings;
 
@@ -33,6 +34,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use stdx::UnixMs;
+
+pub(crate) const WRONG_LOGIN: CommandError =
+    CommandError::new("WRONGPASS invalid username-password pair or user is disabled.");
 
 /// All users by name.
 type Users = BTreeMap<Vec<u8>, Arc<UserCell>>;
@@ -193,7 +197,7 @@ impl Access {
         object: &[u8],
     ) {
         let counter = match reason {
-            Reason::Auth => &self.base.stats.auth_denied,
+            Reason::Auth | Reason::Certificate => &self.base.stats.auth_denied,
             Reason::Command | Reason::Database => &self.base.stats.command_denied,
             Reason::Key => &self.base.stats.key_denied,
             Reason::Channel => &self.base.stats.channel_denied,
@@ -334,7 +338,7 @@ impl Access {
             }
         }
         self.note_incident(now, client, user, context, Reason::Auth, command);
-        Err(CommandError::new("WRONGPASS invalid username-password pair or user is disabled."))
+        Err(WRONG_LOGIN)
     }
 }
 

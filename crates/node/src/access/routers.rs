@@ -36,6 +36,11 @@ impl Access {
         }
     }
 
+    /// Whether the login is now a member's.
+    pub fn is_machine_router(&self, router: &ClientInfo, user: &[u8], password: &[u8]) -> bool {
+        self.is_member(user) && self.router_user(router, user, password).is_some()
+    }
+
     /// Whether the login is now a member's, or has a sentinel's rights.
     pub fn believes_router(&self, router: &ClientInfo, user: &[u8], password: &[u8]) -> bool {
         self.router_user(router, user, password).is_some_and(|user| self.trusts_as_sentinel(&user))

@@ -93,6 +93,8 @@ pub struct ClientInfo {
     pub via: Option<String>,
     /// Its router is believed about the client's address and ID.
     pub is_vouched_for: bool,
+    /// That router is a machine's, so it is believed about the client's certificate too.
+    pub has_machine_router: bool,
     /// The ID by which its router has introduced itself, or else [`replay::UNNAMED`].
     pub router_id: u64,
     /// When its router's trunk last had input, monotonic milliseconds.
@@ -223,6 +225,7 @@ impl ClientInfo {
             addr,
             via: None,
             is_vouched_for: false,
+            has_machine_router: false,
             router_id: replay::UNNAMED,
             router_heard_at: None,
             public_id: AtomicU64::new(id),

@@ -1,5 +1,6 @@
 //! Connects the crate [`settings`] to the node's users, configuration and commands.
 
+mod audit;
 mod change;
 mod follow;
 mod functions;

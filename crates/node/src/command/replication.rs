@@ -116,6 +116,9 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             }
             return Err(NAMES_A_SERVER);
         }
+        if args.len() == 2 && args.is(1, "end") {
+            return tell_end(cx);
+        }
         if args.len() == 3 && args.is(1, "empty-master") {
             return told_empty(cx, args);
         }
@@ -225,6 +228,20 @@ fn ahead(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     cx.node.ha().take_claim(claim, cx.node.storage.has_written()).map_err(CommandError::new)?;
     cx.reply.ok();
+    Ok(After::Done)
+}
+
+/// `REPLCONF end` answers the replication ID and offset. The reply waits for the members, so every write that any master had
+/// acknowledged before the question lies before that offset.
+fn tell_end(cx: &mut NodeCtx<'_, '_>) -> Result {
+    let (node, gate) = (cx.node, cx.node.ha.in_sync());
+    if node.ha.is_replica() || !gate.is_on() || !node.ha.sync_allows_reads() {
+        return Err(CommandError::new("ERR This node does not serve as a master in sync mode"));
+    }
+    gate.add_write(&mut cx.worker.needs.copies, &node.log, cx.worker.now.mono().0);
+    cx.reply.array(2);
+    cx.reply.text(node.log.ids().replid.as_str());
+    cx.reply.integer(node.log.offset() as i64);
     Ok(After::Done)
 }
 

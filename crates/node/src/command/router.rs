@@ -8,6 +8,7 @@ pub(crate) mod databases;
 use crate::clients::ids::Claim;
 use crate::exec::LOADING;
 use crate::exec::connection::HoldReason;
+use crate::exec::replay::own::is_trusted;
 use crate::exec::replay::watch::Watched;
 use crate::exec::replay::{any_stripe, feed, write_place};
 use crate::messages::pubsub::Event;
@@ -87,6 +88,7 @@ impl<'a> Call<'a> {
             }
             3 if args.is(1, "database") => self.about_databases(args),
             3 if args.is(1, "id") => self.keep_id(args.at(2)),
+            3 if args.is(1, "certificate") => self.certificate(args.at(2)),
             3 if args.is(1, "age") => {
                 self.session.info.set_age(self.worker.now.mono().0, number(2)?);
                 self.reply.ok();
@@ -193,6 +195,18 @@ impl<'a> Call<'a> {
     fn attach(&mut self, id: u64, attempt: u64) {
         let Session { info, user, routed, .. } = &mut *self.session;
         routed.numbering = self.node.routed.replay.attach(&**info, user.name(), id, attempt);
+    }
+
+    /// `CERTIFICATE name` says that the client has shown the router a verified certificate with this common name.
+    fn certificate(self, name: &[u8]) -> Result {
+        if !(self.session.info.has_machine_router && is_trusted(self.session)) {
+            return Err(CommandError::new(
+                "NOPERM Only a machine's router may name a certificate.",
+            ));
+        }
+        self.session.certificate_name = Some(name.into());
+        self.reply.ok();
+        Ok(Next::Continue)
     }
 
     /// `ID connection` gives this connection the client ID of an earlier one, and answers whether it could.

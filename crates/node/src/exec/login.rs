@@ -1,9 +1,10 @@
 //! A session's login, and the checks of its user's rights.
 
+use crate::access::WRONG_LOGIN;
 use crate::{Access, ClientInfo, CommandRef, Node, Session, UserCell, lock};
 use acl::{Context, Denied};
 use commands::CommandError;
-use resp::Args;
+use resp::{Args, BY_CERTIFICATE};
 use std::sync::Arc;
 
 impl Session {
@@ -65,10 +66,25 @@ impl Session {
         command: &[u8],
         context: Context,
     ) -> Result<(), CommandError> {
+        let is_own = password == BY_CERTIFICATE && self.certificate_name.as_deref() == Some(user);
+        if is_own {
+            return self.log_in_by_certificate(access).then_some(()).ok_or(WRONG_LOGIN);
+        }
         let info = Arc::clone(&self.info);
         access.authenticate(now, &info, (user, password), (command, context), |cell| {
             self.set_user(cell, Some(password));
             self.authenticated = true;
+        })
+    }
+
+    /// False if the connection's certificate names no enabled user.
+    pub(crate) fn log_in_by_certificate(&mut self, access: &Access) -> bool {
+        let (info, name) = (Arc::clone(&self.info), self.certificate_name.clone());
+        name.is_some_and(|name| {
+            access.authenticate_certificate(&info, &name, |cell| {
+                self.set_user(cell, None);
+                self.authenticated = true;
+            })
         })
     }
 
@@ -81,6 +97,18 @@ impl Session {
 }
 
 impl Node {
+    /// A client has completed its TLS handshake. `name` reads the common name of its verified certificate.
+    pub fn take_certificate(&self, session: &mut Session, name: impl FnOnce() -> Option<String>) {
+        if self.base.settings().config.tls_auth_clients_user != config::TlsClientUser::Off
+            && let Some(name) = name()
+        {
+            session.certificate_name = Some(name.into_bytes().into());
+            // The login waits until this node has the group's users.
+            session.early_password = Some(BY_CERTIFICATE.into());
+            self.confirm_login(session);
+        }
+    }
+
     /// Checks whether a connection may run or queue a request.
     #[inline]
     pub fn check_session(

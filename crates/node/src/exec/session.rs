@@ -187,6 +187,8 @@ pub struct Session {
     pub(crate) handshake: Handshake,
     /// The password of a login that [`crate::Node::confirm_login`] has yet to check; empty before any login.
     pub(crate) early_password: Option<Box<[u8]>>,
+    /// The user that the client's verified certificate names.
+    pub(crate) certificate_name: Option<Box<[u8]>>,
 }
 
 impl Session {
@@ -236,6 +238,7 @@ impl Session {
             caller: self.caller,
             db: self.db,
             early_password: self.early_password.clone(),
+            certificate_name: self.certificate_name.clone(),
             ..Session::of_user(info, user, self.authenticated)
         }
     }
@@ -277,6 +280,7 @@ impl Session {
             half_sorted: None,
             handshake: Handshake::default(),
             early_password: Some(Box::default()),
+            certificate_name: None,
         }
     }
 

@@ -123,6 +123,7 @@ impl Routed {
             self.replay.routers.serve(now, || Predecessor {
                 is_running: self.base.ha.follows_running_master(),
                 had_routers: self.replay.is_in_use(),
+                has_distant_routers: self.base.ha.has_other_site(),
             });
         }
         is_serving

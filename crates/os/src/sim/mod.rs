@@ -407,6 +407,16 @@ impl Simulation {
         kernel.passes(a, b) && kernel.passes(b, a)
     }
 
+    /// Delays the packets between two hosts, in each direction.
+    pub fn set_link_delay_us(&mut self, a: HostId, b: HostId, us: u64) {
+        self.kernel().network.delays_us.extend([((a, b), us), ((b, a), us)]);
+    }
+
+    /// The bytes that such links have carried, and the number of writes.
+    pub fn distant_traffic(&self) -> (u64, u64) {
+        self.kernel().network.distant_traffic
+    }
+
     /// The delay added to packets from and to the host.
     pub fn extra_delay_us(&self, host: HostId) -> u64 {
         self.host(host).extra_delay_us

@@ -9,7 +9,7 @@ use super::HostId;
 use super::kernel::{Event, Kernel};
 use super::poll::Watch;
 use super::task::TaskId;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -72,6 +72,10 @@ pub(super) struct Network {
     pub listeners: Vec<Listener>,
     /// Directions that drop every packet.
     pub cuts: BTreeSet<(HostId, HostId)>,
+    /// The delay of each direction that has one beyond the usual.
+    pub delays_us: BTreeMap<(HostId, HostId), u64>,
+    /// The payload that all of those have carried, and the number of writes.
+    pub distant_traffic: (u64, u64),
     /// Directions in which new connections are refused.
     pub rejects: BTreeSet<(HostId, HostId)>,
     /// Clients, servers and server ports whose connections lose every packet.
@@ -116,9 +120,18 @@ impl Kernel {
         })
     }
 
+    /// Counts a write towards [`Network::distant_traffic`].
+    pub fn count_distant(&mut self, id: SocketId, bytes: usize) {
+        if self.route(id).is_some_and(|route| self.network.delays_us.contains_key(&route)) {
+            let (total, writes) = &mut self.network.distant_traffic;
+            (*total, *writes) = (*total + bytes as u64, *writes + 1);
+        }
+    }
+
     fn arrival_us(&mut self, id: SocketId) -> u64 {
         let extra = |(from, to): (HostId, HostId)| {
-            self.hosts[from].extra_delay_us + self.hosts[to].extra_delay_us
+            let link_us = self.network.delays_us.get(&(from, to)).copied().unwrap_or(0);
+            self.hosts[from].extra_delay_us + self.hosts[to].extra_delay_us + link_us
         };
         let (low, high) = self.options.delay_us;
         self.now_us + self.route(id).map_or(0, extra) + self.prng.between(low, high)

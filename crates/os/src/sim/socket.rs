@@ -117,6 +117,7 @@ impl Stream {
             state.wants_space = state.unread == buffer_bytes;
             kernel.add_to_fingerprint(structures::hash::hash_bytes(bytes));
             kernel.here().sent_bytes += bytes.len() as u64;
+            kernel.count_distant(id, bytes.len());
             kernel.send(id, Packet::Data(bytes.to_vec()));
             if kernel.here().tapped
                 && let Some(to) = kernel.network.sockets[id ^ 1].host

@@ -25,7 +25,7 @@ fn replica(routers: &[u64]) -> Routers {
 }
 
 fn promote(node: &Routers, is_running: bool) {
-    node.serve(T, || Predecessor { is_running, had_routers: true });
+    node.serve(T, || Predecessor { is_running, had_routers: true, has_distant_routers: false });
 }
 
 #[test]

@@ -114,6 +114,13 @@ impl MasterSide {
                 self.start_stream(id);
                 return true;
             }
+            // Both follow the same master, so this node is about to have that offset.
+            Err(PartialRefusal::BeyondEnd)
+                if self.upstream == Upstream::Up && self.watermarks.in_sync().is_on() =>
+            {
+                self.reply_error(id, b"NOMASTERLINK Can't SYNC until I have reached that offset");
+                return true;
+            }
             Err(refusal) => refusal,
         };
         if refusal != PartialRefusal::NoHistory {

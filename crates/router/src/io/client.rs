@@ -211,7 +211,12 @@ impl Client {
             return;
         }
         let most = read_limit(cx.settings.held_bytes_max);
-        match self.socket.read(&mut self.session.input, &mut shared.scratch, most) {
+        let is_first = cx.settings.logs_in_by_certificate && self.socket.is_handshaking();
+        let read = self.socket.read(&mut self.session.input, &mut shared.scratch, most);
+        if let Some(name) = is_first.then(|| self.socket.stream().peer_name()).flatten() {
+            self.session.take_certificate(name);
+        }
+        match read {
             Ok(0) => {}
             Ok(_) => self.heard_at = cx.now,
             Err(error) => {

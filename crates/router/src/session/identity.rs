@@ -9,7 +9,7 @@ use super::ending::Halt;
 use super::lease::{Offer, Step, command};
 use super::link::Link;
 use super::setup::Setup;
-use super::state::State;
+use super::state::{ReplyMode, State};
 use super::{Context, Session, Shape};
 use crate::command::Topic;
 use crate::frame;
@@ -56,6 +56,8 @@ impl State {
 pub struct Identity {
     /// The node's name for the connection whose ID the client has, if a successor can take that over.
     connection: Option<Vec<u8>>,
+    /// The user that the client's verified certificate names.
+    certificate: Option<String>,
     /// The client has asked for its ID, so others may name it while it is idle.
     pub is_known: bool,
     receiver_missing_since: Option<MonoMs>,
@@ -63,7 +65,26 @@ pub struct Identity {
     signs: [bool; 3],
 }
 
+impl Session {
+    /// Logs the client in as the user that its certificate names, as if it had sent AUTH and skipped the reply. Call it before
+    /// the first step with input.
+    pub fn take_certificate(&mut self, name: String) {
+        let login = frame::command([&b"AUTH"[..], name.as_bytes(), resp::BY_CERTIFICATE]);
+        let sent = std::mem::take(&mut self.input);
+        self.input.extend(&login);
+        self.input.extend(&sent);
+        (self.state.reply_mode, self.identity.certificate) = (ReplyMode::Skip, Some(name));
+        self.links.iter_mut().for_each(|link| self.identity.show_certificate(link));
+    }
+}
+
 impl Identity {
+    fn show_certificate(&self, link: &mut Link) {
+        if let Some(name) = &self.certificate {
+            link.send_setup(Setup::Ignore, &frame::command(["ROUTER", "CERTIFICATE", name]));
+        }
+    }
+
     /// False if the link has another ID than its client, because it was opened beside the first one.
     pub fn note_offer(&mut self, cx: &Context, offer: &Offer, has_claimed: bool) -> bool {
         let keeps_id = offer.is_sync && cx.settings.shape != Shape::Cluster;
@@ -84,6 +105,7 @@ impl Identity {
             link.send_setup(Setup::Replay(Step::Id), &claim);
             link.has_claimed_id = true;
         }
+        self.show_certificate(link);
     }
 
     pub fn on_claimed(&mut self, cache: Cache, reply: &[u8]) -> Result<(), Halt> {

@@ -88,6 +88,7 @@ pub struct Settings {
     pub reply_bytes_max: usize,
     pub replay: Replay,
     pub refuses_sentinels: bool,
+    pub logs_in_by_certificate: bool,
     /// The client and Sentinel ports of the machine that this router is part of.
     pub machine_ports: Option<[u16; 2]>,
     pub is_moving_in: Arc<AtomicBool>,

@@ -32,7 +32,8 @@ impl Sentinel {
 
     pub(super) fn show_replicas(&self, name: &str, reply: &mut Reply) {
         let Some(m) = self.masters.get(name) else { return reply.error(NO_SUCH_MASTER) };
-        let shown: Vec<_> = m.replicas.iter().filter(|(_, n)| n.announced).collect();
+        let local = m.replicas.iter().filter(|(_, n)| !m.machines.is_distant(&n.addr));
+        let shown: Vec<_> = local.filter(|(_, n)| n.announced).collect();
         reply.array(shown.len());
         for (key, node) in shown {
             write_map(reply, &self.replica_fields(m, node, m.failover.chosen() == Some(key)));

@@ -123,6 +123,7 @@ fn accept_loss(c: &mut Core, m: &mut Master) -> Result<(), &'static str> {
             summary.position.0,
             node.keys > 0 || summary.has_loaded_file,
             summary.position.1,
+            committed(c, m).is_some_and(|record| record.site() == summary.member.site),
             summary.is_master,
         ))
     };

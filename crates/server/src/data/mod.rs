@@ -149,6 +149,8 @@ pub struct Supervisor {
     pub needs_proofs: bool,
     /// `backup-to` is set.
     pub has_backup: bool,
+    /// See [`node::Site::name`].
+    pub site: String,
     /// Present with `--shards`.
     pub cluster: Option<crate::bus::Managed>,
     /// Is asked before each attempt to reach a master.
@@ -254,6 +256,9 @@ fn build(
     let node = Node::new(node_options, Some(Arc::new(ProcessHost(Arc::clone(&tools)))));
     memory::read_limit(&node);
     node.ha().set_awaits_clock(tools.supervisor.is_some());
+    if let Some(Supervisor { site, .. }) = &tools.supervisor {
+        node.ha().set_site(node::Site { name: site.clone(), ..node::Site::default() });
+    }
     if tools.supervisor.as_ref().is_some_and(|it| it.needs_proofs) {
         node.access.require_proofs();
     }

@@ -26,6 +26,8 @@ pub struct Conn {
     pub routed: Option<Box<Routed>>,
     /// When it closes, its socket becomes a trunk with this heartbeat timeout, ms.
     pub becomes_trunk: Option<NonZero<u32>>,
+    /// It uses TLS, and has sent no request yet.
+    pub awaits_certificate: bool,
     /// What the node knows of it.
     pub session: Session,
     /// Cuts requests.
@@ -100,6 +102,7 @@ impl Conn {
     /// A fresh connection.
     pub fn new(stream: Stream, session: Session) -> Conn {
         Conn {
+            awaits_certificate: stream.is_tls(),
             stream,
             routed: None,
             becomes_trunk: None,

@@ -36,6 +36,8 @@ pub struct Routed {
     pub addr: String,
     /// The router is believed about the client's address and ID.
     pub is_believed: bool,
+    /// It is a machine's router.
+    pub is_of_machine: bool,
     /// The ID by which the router has introduced itself.
     pub router_id: u64,
     /// How long its router may be silent before it gets no more elements.
@@ -116,6 +118,7 @@ impl LocalNode for Shared {
             let routed = Routed {
                 addr: client.into(),
                 is_believed: true,
+                is_of_machine: true,
                 router_id: self.node.routed.router_id(),
                 heartbeat: Heartbeat { timeout_ms: u64::MAX, is_default: false },
                 heard_at: None,

@@ -39,7 +39,10 @@ impl Setup {
             let mut follower = None;
             while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout)
             {
-                if follower.is_none() && service.card().health.is_copy() {
+                let is_wanted = service.wants_follower(follower.is_some());
+                let unwanted = follower.take_if(|_| !is_wanted);
+                _ = unwanted.map(|it: Follower| it.stop_within(Duration::from_secs(1)));
+                if follower.is_none() && is_wanted {
                     follower = self.start(&service);
                 }
                 let status = follower.as_ref().map(Follower::status).unwrap_or_default();

@@ -49,6 +49,9 @@ struct Arguments {
     /// Run groups of `redoubt node --shards`: founding, resizing, spares, and faults of machines and zones.
     #[arg(long, group = "setup", group = "machines")]
     shards: bool,
+    /// Run groups of `redoubt node` with two sites: faults of the link, switches and takeovers.
+    #[arg(long, group = "setup")]
+    sites: bool,
     /// Run --node or --shards with a fault of one machine that never heals.
     #[arg(long, requires = "machines")]
     lasting: bool,
@@ -107,6 +110,7 @@ fn main() -> ExitCode {
             (" --shards --lasting", &sim::shards::run_lasting)
         }
         Arguments { node: true, .. } => (" --node", &sim::machines::run),
+        Arguments { sites: true, .. } => (" --sites", &sim::machines::sites::run),
         Arguments { shards: true, .. } => (" --shards", &sim::shards::run),
         Arguments { moves: true, .. } => (" --moves", &cluster::moves::run),
         Arguments { data: true, .. } => (" --data", &storage::chaos::run),

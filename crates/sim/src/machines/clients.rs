@@ -167,18 +167,23 @@ impl Client {
     }
 }
 
+const LOAD: [fn(Client); 2] =
+    [|client| client.load(Client::find_plainly), |client| client.load(Client::find_by_sentinel)];
+
 impl Scene {
     pub(super) fn add_clients(&mut self) {
+        self.add_jobs(&[LOAD[0], LOAD[0], LOAD[1], Client::administer, Client::probe]);
+    }
+
+    /// Only the clients that read and write.
+    pub(super) fn add_load(&mut self) {
+        self.add_jobs(&[LOAD[0], LOAD[0], LOAD[0], LOAD[1]]);
+    }
+
+    fn add_jobs(&mut self, jobs: &[fn(Client)]) {
         let world = &mut self.world;
-        let jobs: [fn(Client); 5] = [
-            |client| client.load(Client::find_plainly),
-            |client| client.load(Client::find_plainly),
-            |client| client.load(Client::find_by_sentinel),
-            Client::administer,
-            Client::probe,
-        ];
         let host = world.add(Program::Client, "");
-        for job in jobs {
+        for &job in jobs {
             let client = Client {
                 names: self.hosts.iter().map(|host| world.sim.name(*host)).collect(),
                 prng: Prng::new(world.prng.next_u64()),

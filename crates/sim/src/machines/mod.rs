@@ -8,6 +8,7 @@ mod beginnings;
 mod clients;
 mod faults;
 mod promise;
+pub mod sites;
 #[cfg(test)]
 mod tests;
 
@@ -65,6 +66,8 @@ struct Scene {
     world: World,
     /// The hosts that should be in the group.
     hosts: Vec<HostId>,
+    /// Those of them that have `--site west`.
+    west: Vec<HostId>,
     /// Every write is fsynced, so all machines may crash together.
     is_durable: bool,
     /// The arguments, without the password.
@@ -96,8 +99,16 @@ impl Scene {
         );
         world.note(arguments.clone());
         let (password, changes) = ("first".into(), Rc::default());
-        let mut scene =
-            Scene { world, hosts, is_durable, arguments, password, changes, next_address: 0 };
+        let mut scene = Scene {
+            world,
+            hosts,
+            west: Vec::new(),
+            is_durable,
+            arguments,
+            password,
+            changes,
+            next_address: 0,
+        };
         scene.hosts.clone().into_iter().for_each(|host| scene.configure(host));
         scene.watch_for_second_group();
         scene
@@ -105,7 +116,9 @@ impl Scene {
 
     /// Gives a host the current password. The others keep the one that they joined with.
     fn configure(&mut self, host: HostId) {
-        self.world.configure(host, &format!("{} --password {}", self.arguments, self.password));
+        let site = if self.west.contains(&host) { " --site west" } else { "" };
+        let arguments = format!("{}{site} --password {}", self.arguments, self.password);
+        self.world.configure(host, &arguments);
     }
 
     /// Starts `redoubt group`.
@@ -164,10 +177,12 @@ impl Scene {
             .collect();
         let is_complete = |card: &Arc<Card>| {
             let machines = card.roster.iter().flat_map(Roster::active).count();
-            card.health.is_copy()
-                && card.health.copies == hosts.len() as u64
-                && machines == hosts.len()
-                && card.problems.is_empty()
+            let neighbours = cards.iter().filter(|it| it.me.site == card.me.site).count();
+            let counts = match card.health.standby {
+                Some(standby) => card.health.is_linked && standby.lag_ms.is_some_and(|ms| ms < 600),
+                None => card.health.is_copy() && card.health.copies == neighbours as u64,
+            };
+            counts && machines == hosts.len() && card.problems.is_empty()
         };
         cards.len() == hosts.len()
             && cards.iter().all(is_complete)
@@ -200,6 +215,13 @@ impl Scene {
     }
 
     fn audit(&mut self) -> Result<(), String> {
+        let data = self.audit_history()?;
+        self.world.audit_backup(&data)?;
+        self.check_changes()
+    }
+
+    /// Returns what the group holds.
+    fn audit_history(&mut self) -> Result<Data, String> {
         self.world.stop_clients();
         let mut data = Data::new();
         for key in clients::KEYS {
@@ -220,8 +242,7 @@ impl Scene {
         if audit.acknowledged == 0 {
             return Err("no write was acknowledged".into());
         }
-        self.world.audit_backup(&data)?;
-        self.check_changes()
+        Ok(data)
     }
 
     fn play(&mut self) -> Result<(), String> {

@@ -130,7 +130,7 @@ impl Scene {
         Err(format!("the verdict stays {:?}", self.world.sim.inspect(judge, Service::verdict)))
     }
 
-    fn expect_service(&mut self, hosts: &[HostId]) -> Result<(), String> {
+    pub(super) fn expect_service(&mut self, hosts: &[HostId]) -> Result<(), String> {
         let deadline_us = self.world.now_us() + FAILOVER_US;
         loop {
             let mut write = |host: &HostId| self.call(*host, CLIENT_PORT, APP, &["INCR", "served"]);

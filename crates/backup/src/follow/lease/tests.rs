@@ -78,6 +78,17 @@ fn a_lease_runs_out_unless_its_writer_has_stopped_or_died_here() {
 }
 
 #[test]
+fn a_newer_generation_takes_the_lease_at_once_and_an_older_one_never() {
+    for (sync_generation, expected) in [(4, None), (5, Some(8)), (6, Some(0))] {
+        let testimony =
+            Some(Testimony { sync_generation, has_sites: true, ..Testimony::default() });
+        let mut rig = Rig { testimony, ..Rig::new() };
+        rig.index.writer.sync_generation = 5;
+        assert_eq!(rig.seconds_until_takeover(), expected);
+    }
+}
+
+#[test]
 fn a_lease_begins_again_when_a_full_store_recovers() {
     let mut rig = Rig { is_full: true, ..Rig::new() };
     assert_eq!(rig.seconds_until_takeover(), None);
@@ -90,7 +101,11 @@ fn a_master_that_shows_progress_spares_the_store() {
     let mut rig = Rig::new();
     for second in 0..200 {
         rig.index.generation = second / 3;
-        rig.testimony = Some(Testimony { followers: 1, point: Some(second as i64 / 3) });
+        rig.testimony = Some(Testimony {
+            followers: 1,
+            point: Some(second as i64 / 3),
+            ..Testimony::default()
+        });
         assert!(!rig.round().unwrap());
     }
     assert_eq!((rig.reads, rig.lease.phase), (5, Phase::Standby));

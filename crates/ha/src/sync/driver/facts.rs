@@ -106,6 +106,7 @@ impl SyncDriver {
             unix_secs: u64::try_from(ha.plane.clocks().1.secs()).unwrap_or(0),
             settings: ha.plane.storage().settings,
             auto: self.auto_facts(ha, now, config),
+            site: ha.site_facts(),
             ..Facts::default()
         };
         self.needs_record &= facts.wants_sync;

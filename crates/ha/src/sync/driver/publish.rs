@@ -26,6 +26,7 @@ impl SyncDriver {
         let me = report.summary.member.incarnation;
         let is_listed = report.committed.as_ref().is_some_and(|record| record.has_incarnation(me));
         let listed_at = is_listed.then_some((me, now)).or(lock(&ha.sync.published).listed_at);
+        let keeps_up = lock(&ha.sync.site).keeps_up;
         let shown = Published {
             listed_at,
             report: Some(report.clone()),
@@ -49,6 +50,7 @@ impl SyncDriver {
                 .is_some_and(|record| record.is_on && is_removable(record))
                 || (self.agent.needs_release() && !self.calling.has_released),
             is_in_touch: self.agent.record().is_none()
+                || keeps_up
                 || ((self.agent.is_member() || !report.summary.may_lead)
                     && self.agent.hears_most_voters(|_| true)),
             group_name: self.file.group_name.clone(),

@@ -2,7 +2,7 @@
 //! In a cluster, every node forwards them to the master of the root shard.
 
 use super::login::WAITING;
-use super::shards;
+use super::{audit, shards};
 use crate::access::set_password;
 use crate::command::server::set_rules;
 use crate::{After, ClientInfo, Message, Node, NodeCtx, UserCell};
@@ -96,6 +96,9 @@ impl Forward {
             .is_some_and(|bytes| bytes.starts_with(b"-") && !bytes.starts_with(b"-PARTIAL"))
         {
             self.undo.run(node);
+        } else if self.made.is_none() && reply.is_some() {
+            // The master knows only the login of this node.
+            audit::log(node, &self.client, &self.user, &self.request.0.as_args());
         }
         let message = match reply {
             Some(bytes) => Message::Unblock {
@@ -208,6 +211,9 @@ pub(super) fn commit(
             cx.worker.record.push_message(&ping.as_args(), false);
         }
         Some(_) => {}
+    }
+    if change.is_some() {
+        audit::log(node, &cx.session.info, &cx.session.user, args);
     }
     let closes = change.is_some_and(|it| it.ends_own);
     if !node.slots.cluster.is_on() {

@@ -86,6 +86,12 @@ impl Node {
             return;
         }
         let password = session.early_password.take().unwrap_or_default();
+        if *password == *resp::BY_CERTIFICATE && session.certificate_name.is_some() {
+            if !session.log_in_by_certificate(&self.access) {
+                session.set_default_user(&self.access);
+            }
+            return;
+        }
         if !self.access.group_settings.is_on() {
             return;
         }

@@ -132,6 +132,7 @@ impl EventLoop {
         if let Some(routed) = &routed {
             info.via = Some(std::mem::replace(&mut info.addr, routed.addr.clone()));
             (info.is_vouched_for, info.router_id) = (routed.is_believed, routed.router_id);
+            info.has_machine_router = routed.is_of_machine;
             info.router_heard_at.clone_from(&routed.heard_at);
         }
         let info = Arc::new(info);

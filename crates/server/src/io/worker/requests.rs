@@ -234,6 +234,9 @@ impl EventLoop {
                 bump(&conn.session.info.net_in, read as u64);
                 conn.session.info.last_active.store(now, Ordering::Relaxed);
                 self.gather.note_read(&mut conn.last_read);
+                if conn.awaits_certificate {
+                    super::secure::take_certificate(&self.shared.node, conn);
+                }
                 return Some(read);
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

@@ -22,6 +22,13 @@ pub(super) fn accepted(tls: &Tls, stream: TcpStream, peer: SocketAddr) -> Option
     }
 }
 
+/// The first bytes of a request have come, so the handshake is over.
+#[cold]
+pub(super) fn take_certificate(node: &node::Node, conn: &mut Conn) {
+    conn.awaits_certificate = false;
+    node.take_certificate(&mut conn.session, || conn.stream.peer_name());
+}
+
 /// Source: redis 7.0 `networking.c:clientAcceptHandler`.
 fn say_failed(error: &Error, addr: &str, laddr: &str) {
     let why = tls::error_text(error);

@@ -252,9 +252,20 @@ impl EventLoop {
         let Inbound { ref router, peer, heartbeat, ref heard_at, router_id, ref login, .. } =
             self.trunks.inbound[at];
         let is_believed = self.shared.node.access.believes_router(router, &login.0, &login.1);
+        let access = &self.shared.node.access;
+        let is_of_machine = is_believed
+            && self.worker.settings.config.tls_port != 0
+            && access.is_machine_router(router, &login.0, &login.1);
         let heard_at = Some(Arc::clone(heard_at));
-        let mut routed =
-            Routed { addr: client, is_believed, router_id, heartbeat, heard_at, alias: None };
+        let mut routed = Routed {
+            addr: client,
+            is_believed,
+            is_of_machine,
+            router_id,
+            heartbeat,
+            heard_at,
+            alias: None,
+        };
         if !is_believed {
             routed.alias = self.shared.handover.aliases.take(peer.ip());
             routed.addr = addr::show(routed.alias.as_ref().map_or(peer, |alias| alias.1));
