@@ -91,6 +91,8 @@ struct Published {
     /// When this incarnation was last in the committed record.
     listed_at: Option<(Id, MonoMs)>,
     appointment: Option<role::Appointment>,
+    /// The replication ID and the tenure of the master that the voters hear.
+    leader: Option<(String, role::Appointment)>,
     successors: Vec<Id>,
     limping: Vec<Id>,
     follows_running_master: bool,

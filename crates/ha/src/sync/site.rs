@@ -43,7 +43,8 @@ impl Ha<'_> {
 
     /// The tenure whose stream this replica passes on to its neighbours in the standby site.
     pub(crate) fn relayed_appointment(&self) -> Option<Appointment> {
-        let relays = self.has_other_site() && self.repl.is_link_up();
-        relays.then(|| self.repl.link.lock().introduction()?.appointment).flatten()
+        let (history, appointment) = lock(&self.sync.published).leader.clone()?;
+        let is_relay = self.has_other_site() && self.repl.is_link_up();
+        (is_relay && self.log.ids().replid.as_str() == history).then_some(appointment)
     }
 }

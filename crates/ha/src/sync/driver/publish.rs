@@ -39,6 +39,9 @@ impl SyncDriver {
             proposed_mode: self.proposed_mode(),
             is_member: self.agent.is_member(),
             appointment: tenure.map(|(record, ballot)| appointment(record, ballot)),
+            leader: self.agent.leader().zip(self.agent.record()).and_then(|(leader, record)| {
+                Some((leader.history.clone(), appointment(record, leader.tenure?)))
+            }),
             successors: self.agent.successors(),
             limping: self.agent.limping().to_vec(),
             follows_running_master: self.agent.follows_running_master(),
