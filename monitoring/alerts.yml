@@ -207,6 +207,14 @@ groups:
           summary: "The copies in the group of {{ $labels.instance }} differed. Run redoubt group verify."
           runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtcopiesdiffer
 
+      - alert: RedoubtStandbyBehind
+        expr: max by (job, machine) (redoubt_group_finding{code="standby"}) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby machine {{ $labels.machine }} is down or over 5 s behind."
+          runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtstandbybehind
+
       - alert: RedoubtGroupNotOk
         expr: redoubt_group_ok == 0
         for: 5m
@@ -219,7 +227,7 @@ groups:
         # A group of one machine is that small on purpose. A machine that is down still counts.
         expr: >
           max by (job, code, machine) (
-            redoubt_group_finding{level="warning"}
+            redoubt_group_finding{level="warning",code!="standby"}
             unless (redoubt_group_finding{code="few-machines"} and on (instance) redoubt_group_machines == 1)
           ) == 1
         for: 15m

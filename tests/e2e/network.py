@@ -129,7 +129,7 @@ class BadCable:
     def __init__(self, *names):
         # A packet takes between so many seconds, and this share of them is lost.
         self.delay, self.loss = (0.0, 0.0), 0.0
-        self.delayed = self.lost = 0
+        self.delayed = self.lost = self.carried_bytes = 0
         self.closed = False
         self.ends = [os.open("/dev/net/tun", os.O_RDWR) for _ in names]
         for end, name in zip(self.ends, names):
@@ -148,6 +148,7 @@ class BadCable:
                     self.lost += 1
                     continue
                 self.delayed += delay > 0
+                self.carried_bytes += len(packet)
                 heapq.heappush(under_way, (time.monotonic() + delay, next(numbers), other[end], packet))
             while under_way and under_way[0][0] <= time.monotonic():
                 *_, end, packet = heapq.heappop(under_way)
@@ -208,7 +209,7 @@ class Network:
         prefixes = (f"10.{213 + worker % 40}.{number}" for number in range(1, 251))
         self.prefix = random.choice([prefix for prefix in prefixes if f" {prefix}." not in taken])
         self.bridges = [f"{self.tag}a", f"{self.tag}b"]
-        self.hosts = []
+        self.hosts, self.cable = [], None
         for bridge in self.bridges:
             sh("ip", "link", "add", bridge, "type", "bridge")
             sh("ip", "link", "set", bridge, "up")
@@ -246,11 +247,23 @@ class Network:
         yield
         neighbours("del")
 
+    def move_away(self, hosts, seconds):
+        """Puts these hosts on the other bridge, and joins the bridges with a cable that has this round trip. Returns the cable."""
+        self.partition(hosts)
+        ends = [f"{bridge}t" for bridge in self.bridges]
+        self.cable = BadCable(*ends)
+        self.cable.delay = (seconds / 2, seconds / 2)
+        for end, bridge in zip(ends, self.bridges, strict=True):
+            sh("ip", "link", "set", end, "master", bridge, "up")
+        return self.cable
+
     def heal(self):
         for host in self.hosts:
             sh("ip", "link", "set", host.outer, "master", self.bridges[0])
 
     def close(self):
+        if self.cable:
+            self.cable.close()
         for host in self.hosts:
             if host.cable:
                 host.cable.close()

@@ -80,10 +80,12 @@ class Machine(Process):
         return json.loads(output)
 
 
-def group(*words, code=0, **variables):
+def group(*words, code=0, inside=None, **variables):
+    """`inside` is the host in whose network namespace it runs."""
+    enter = ["ip", "netns", "exec", inside.namespace] if inside else []
     done = subprocess.run(
-        [redoubt_binary(), "group", *map(str, words)], env={**ENVIRONMENT, **variables}, text=True, timeout=2 * SETTLE,
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        [*enter, redoubt_binary(), "group", *map(str, words)], env={**ENVIRONMENT, **variables}, text=True,
+        timeout=2 * SETTLE, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
     )
     assert code is None or done.returncode == code, done.stdout
     return done.stdout

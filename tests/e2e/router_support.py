@@ -200,9 +200,13 @@ class Appenders:
             thread.join(5)
 
 
+def url(router):
+    return f"redis://{f':{router.password}@' if router.password else ''}{address(router)}"
+
+
 def start_worker(router):
     words = ["-m", "celery", "-A", "router_site", "worker", "--concurrency", "1", "--loglevel", "INFO"]
-    return Aside(words, router.world, "worker", E2E_REDIS_URL=f"redis://{address(router)}")
+    return Aside(words, router.world, "worker", E2E_REDIS_URL=url(router))
 
 
 class Site:
@@ -210,7 +214,7 @@ class Site:
 
     def __init__(self, router):
         self.worker = start_worker(router)
-        self.site = Aside(["-u", "-m", "router_site"], router.world, "site", E2E_REDIS_URL=f"redis://{address(router)}")
+        self.site = Aside(["-u", "-m", "router_site"], router.world, "site", E2E_REDIS_URL=url(router))
         self.wait_rounds()
 
     def wait_rounds(self):

@@ -8,6 +8,7 @@ import contextlib
 import json
 import re
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -17,6 +18,7 @@ from harness import encode, wait_until
 from node_support import PASSWORD, SETTLE, remarks
 from sync_support import kill_all
 from test_prometheus import RULES, dashboard_queries, promtool
+from test_standby_site import two_sites
 from web import scrape, value
 
 pytestmark = pytest.mark.redoubt_only
@@ -45,6 +47,7 @@ EDITED = {
 # (shapes, why the alert cannot apply, the alert for the nearest fault of those shapes).
 INAPPLICABLE = {
     "ClusterDown": (SHAPES, "Shards fail one by one, and their cluster stays up", "RouterWithoutMaster"),
+    "StandbyBehind": (SHAPES, "They have one site. A test of its own has two", None),
     "NoMaster": (["one"], "The machine is the master whenever it runs", "Down"),
     "NoQuorum": (["one"], "The machine has the only vote", "Down"),
     "Failover": (["one"], "No machine can take over", "Down"),
@@ -339,6 +342,15 @@ def test_a_healthy_group_raises_no_alert(world, shape, spares, replicas):
     group = Group(world, shape, "--backup-to", world.dir / "archive", spares=spares).start()
     assert group.machines[-1].cmd("INCR", "n") == 1
     check_dashboard(Monitor(group), 1, replicas)
+
+
+@pytest.mark.full
+def test_a_standby_raises_an_alert_only_while_it_is_down(world):
+    east, (standby,) = two_sites(world, standbys=1)
+    monitor = Monitor(SimpleNamespace(world=world, machines=[*east, standby], settle=lambda: None))
+    healthy = monitor.wait_silent()
+    standby.kill9()
+    monitor.expect([healthy] * MINUTES, "StandbyBehind", silent=["GroupNotOk", "GroupWarning"])
 
 
 @pytest.mark.full

@@ -92,8 +92,8 @@ def test_a_peer_with_a_slash_in_its_name(world, kind):
 
 @pytest.mark.root
 def test_access_restrictions_are_applied_or_refused(world):
-    code, output = check_config("--tls-auth-clients-user", "CN")
-    assert code == 1 and "does not support tls-auth-clients-user" in output
+    code, output = check_config("--tls-auth-clients-user", "URI")
+    assert code == 1 and "tls-auth-clients-user" in output
     node = world.server(PRODUCT, "unixsocket s", "unixsocketgroup daemon")
     assert (node.dir / "s").stat().st_gid == grp.getgrnam("daemon").gr_gid
 

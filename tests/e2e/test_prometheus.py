@@ -44,6 +44,7 @@ FAULTS = {
     "SettingsDiffer": {f'redoubt_settings_digest{{shard="s",instance="{n}"}}': (5, 5 + n) for n in (0, 1)},
     "ChangesUnsaved": {"redoubt_users_unsaved": (0, 0), "redoubt_settings_unsaved": (0, 2)},
     "CopiesDiffer": {"redoubt_group_differing_copies": (0, 1)},
+    "StandbyBehind": {'redoubt_group_finding{level="warning",code="standby"}': (0, 1)},
     "GroupNotOk": {"redoubt_group_ok": (1, 0)},
     "GroupWarning": {'redoubt_group_finding{level="warning",code="clock"}': (0, 1)},
     "MemoryNearLimit": {

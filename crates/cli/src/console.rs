@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::Parser;
 use topology::args::{ConnectArgs, Disk, TlsArgs, group_login, variable};
 use topology::{Address, Login, locate};
-use web::console::{DEFAULT_PORT, History, Router, Target};
+use web::console::{DEFAULT_PORT, Distant, History, Router, Target};
 
 use crate::doctor::diagnose;
 
@@ -97,6 +97,7 @@ fn run(mut options: Options) -> Result<(), String> {
             login.clone().or_else(|| locate::from_directory(machine.as_ref()?).ok()?.1.login)
         }),
         routers: Box::new(move || routers.iter().map(router).collect()),
+        distant: Distant::default(),
     };
     let tls = options.https_cert.zip(options.https_key).map(https).transpose()?;
     let is_local = |host: &String| host.starts_with("127.") || host == "::1" || host == "localhost";

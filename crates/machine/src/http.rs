@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use topology::Address;
-use web::console::{History, Router};
+use web::console::{Distant, History, Router};
 use web::endpoint::{Denial, Login, Probe, Source};
 use web::metrics::Metrics;
 
@@ -46,7 +46,7 @@ pub fn start(
         let history = History::open(&os::folder());
         history.problem().iter().for_each(|problem| runtime::log::warning(problem));
         lock(roles).history = Some(Arc::clone(&history));
-        let (for_login, for_routers) = (Arc::clone(board), Arc::clone(board));
+        let [for_login, for_routers, for_sites] = [board; 3].map(Arc::clone);
         web::console::Target {
             seeds: vec![options.local(console_port)],
             tls: options.connection(tls).tls,
@@ -56,6 +56,7 @@ pub fn start(
             history,
             own_login: Box::new(move || lock(&for_login).login.clone().flatten()),
             routers: Box::new(move || routers(&lock(&for_routers).published.card)),
+            distant: Distant::new(move |at| is_distant(&lock(&for_sites).published.card, at)),
         }
     });
     let endpoint =
@@ -63,6 +64,14 @@ pub fn start(
     web::endpoint::start_with_console(listen, Arc::new(endpoint), console)?;
     runtime::log::notice(&format!("The HTTP endpoint is listening on port {}", config.http_port));
     Ok(())
+}
+
+fn is_distant(card: &Card, at: &Address) -> bool {
+    let mut machines = card.roster.iter().flat_map(|roster| roster.active());
+    machines.any(|it| {
+        let has_port = [it.data_port, it.sentinel_port].contains(&at.port);
+        it.site != card.me.site && it.host == at.host && has_port
+    })
 }
 
 fn routers(card: &Card) -> Vec<Router> {

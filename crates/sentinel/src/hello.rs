@@ -90,7 +90,8 @@ fn epoch(text: &str) -> Option<u64> {
 
 /// Sends hellos about `m` on all links where one is due.
 pub(crate) fn publish_due(c: &mut Core, m: &mut Master) {
-    let period = c.periods.publish;
+    // With two sites, each hello also crosses the link, once for each sentinel there.
+    let period = c.periods.publish * if m.machines.distant.is_empty() { 1 } else { 2 };
     // A master that hands over holds PUBLISH back, and with it a FAILOVER ABORT behind it.
     let holds = matches!(m.failover, Failover::HandOver { .. });
     let master_link = m.node.link;

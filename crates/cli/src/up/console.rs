@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use topology::Login;
-use web::console::{Action, Control, DEFAULT_PORT, History, Process, Router, Target};
+use web::console::{Action, Control, DEFAULT_PORT, Distant, History, Process, Router, Target};
 
 use super::control::Verb;
 use super::layout::Layout;
@@ -24,6 +24,7 @@ pub fn start(plan: &Plan, port: Option<u16>, history: &Arc<History>) -> Result<S
             history: Arc::clone(history),
             own_login: Box::new(move || login.clone()),
             routers: Box::new(move || routers(&layout)),
+            distant: Distant::default(),
         };
         let bind = vec!["127.0.0.1".into()];
         web::console::start(

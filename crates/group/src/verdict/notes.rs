@@ -30,6 +30,7 @@ pub(super) fn all(view: &View) -> Vec<Finding> {
             .filter(|it| view.roster.is_replaced(it))
             .map(|it| replaced(view, it)),
     );
+    notes.extend(super::sites::note(view));
     notes.extend(old_secrets(view));
     notes.extend(view.cards().filter_map(set_aside));
     notes.extend(view.cards().filter_map(foreign_file));

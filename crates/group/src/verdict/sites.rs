@@ -27,6 +27,17 @@ pub fn why_unsettled(view: &View) -> Option<String> {
     Some(format!("Writes wait for site {site}, because a switch between the sites is under way."))
 }
 
+/// Names both sites, and the lag of the standby machine that would take over.
+pub(super) fn note(view: &View) -> Option<Finding> {
+    let (active, site) = (show_site(view.active_site()?), show_site(&view.standbys().next()?.site));
+    let lag = match view.standbys().filter_map(|it| standing(view, it).lag_ms).min() {
+        Some(ms) => format!("is {} behind", show_lag(ms)),
+        None => "has an unknown lag".into(),
+    };
+    let text = format!("The site {active} is active. The standby site {site} {lag}.");
+    Some(Finding::note(Code::Sites, &text))
+}
+
 pub(super) fn findings(view: &View) -> Vec<Finding> {
     let switch = why_unsettled(view).map(|text| {
         let remedy = "If this lasts, start the missing machines of the master's site.";

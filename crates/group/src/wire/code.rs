@@ -35,6 +35,7 @@ stdx::word_enum! {
         Tmpfs = "tmpfs",
         Limping = "limping",
         Standby = "standby",
+        Sites = "sites",
         SiteSwitch = "site-switch",
         Zone = "zone",
         LargeDatabase = "large-database",

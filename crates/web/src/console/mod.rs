@@ -7,6 +7,7 @@ mod actions;
 mod api;
 mod assets;
 mod data;
+mod distant;
 mod history;
 mod hot_keys;
 mod load;
@@ -27,6 +28,7 @@ use topology::{Address, Login, Member, Options};
 
 use crate::{Listen, guard, serve};
 
+pub use distant::Distant;
 pub use history::History;
 pub use routers::Router;
 
@@ -54,6 +56,8 @@ pub struct Target {
     pub own_login: Box<dyn Fn() -> Option<Login> + Send + Sync>,
     /// The routers to show. It may block.
     pub routers: Box<dyn Fn() -> Vec<Router> + Send + Sync>,
+    /// The members in another site.
+    pub distant: Distant,
 }
 
 /// A finding of `doctor`.

@@ -139,6 +139,7 @@ impl Session {
     ///
     /// Sentinels cannot vouch, because they often have no password. While no data node answers, their last answers count.
     pub fn admit(&self, peer: Peer) -> Result<Members, Error> {
+        self.watch.target.distant.note_page();
         let members = self.watch.members();
         let is_anonymous = self.watch.is_anonymous();
         if is_anonymous && members.values().any(|member| member.needs_login) {

@@ -165,7 +165,8 @@ impl Watch {
     fn list(self: &Arc<Self>, state: &mut State, who: topology::Member) {
         let address = &who.address.to_string();
         let is_full = state.members.len() >= MEMBERS_MAX && !state.members.contains_key(address);
-        if is_full || address.parse::<topology::Address>().is_err() {
+        let is_left_out = self.target.distant.is_left_out(&who.address);
+        if is_full || is_left_out || address.parse::<topology::Address>().is_err() {
             return;
         }
         let member = state.members.entry(address.into()).or_insert_with(|| Member {
@@ -200,10 +201,11 @@ impl Watch {
             .iter()
             .any(|(other, member)| other != address && member.who.kind == kind && member.is_up());
         let member = state.members.get_mut(address)?;
-        if is_idle {
-            member.poller = Poller::Stopped;
-        } else if has_peer && member.listed_at.elapsed() > FORGET_AFTER {
+        let is_gone = !is_idle && has_peer && member.listed_at.elapsed() > FORGET_AFTER;
+        if is_gone || self.target.distant.is_left_out(&member.who.address) {
             state.members.remove(address);
+        } else if is_idle {
+            member.poller = Poller::Stopped;
         } else {
             return Some(member.clone());
         }
