@@ -245,10 +245,17 @@ groups:
           runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtmemorynearlimit
 
       - alert: RedoubtQueueNotDraining
-        # The queue has not been shorter than it was five minutes earlier. Without `instance`, the history outlives a failover.
+        # The queue has not been shorter than it was five minutes earlier, or a stream's group has read nothing since then:
+        # trimming shortens a stream too. Without `instance`, the history outlives a failover.
         expr: >
           max by (job, namespace, shard, library, db, id, queue, group) (min_over_time(redoubt_queue_waiting_jobs[2m]))
           >= (max by (job, namespace, shard, library, db, id, queue, group) (max_over_time(redoubt_queue_waiting_jobs[2m] offset 5m)) > 0)
+          or (
+            max by (job, namespace, shard, library, db, id, queue, group) (min_over_time(redoubt_queue_waiting_jobs[2m])) > 0
+            and max by (job, namespace, shard, library, db, id, queue, group) (max_over_time(redoubt_queue_waiting_jobs[2m] offset 5m)) > 0
+            and max by (job, namespace, shard, library, db, id, queue, group) (max_over_time(redoubt_queue_stream_position[2m]))
+            == max by (job, namespace, shard, library, db, id, queue, group) (max_over_time(redoubt_queue_stream_position[2m] offset 5m))
+          )
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -52,7 +52,7 @@ def metric_kinds(samples):
 
 @functools.cache
 def console_of(machine, _pid):
-    """One session for each process, because a blocked shard takes no new login."""
+    """One session for each process."""
     return Api(machine.http).login(password=PASSWORD)
 
 
@@ -252,3 +252,18 @@ def test_a_master_that_refuses_new_data_is_named(group):
     wait_finding(group, "out-of-memory", "raise maxmemory")
     assert machine.cmd("CONFIG", "SET", "maxmemory", "75%") == "OK"
     wait_gone(group, "out-of-memory")
+
+
+def test_doctor_accepts_a_replica_for_reports_and_the_status_names_a_priority(world):
+    group = Group(world, "three").start()
+    master = group.members()[0]
+    lines = [f"replicaof {master.ip} {master.data_port}", f"masterauth {PASSWORD}", f"requirepass {PASSWORD}"]
+    reports = world.server("redoubt", *lines, password=PASSWORD)
+    wait_finding(group, "other-server")
+    for _ in "running", "down":
+        doctor = redoubt("doctor", master.address, "-a", PASSWORD)
+        assert doctor.returncode == 0 and "3 data node(s)" in doctor.stdout, doctor.stdout
+        if reports.alive():
+            reports.kill9()
+    group.plan("--replica-priority", 0).start()
+    wait_finding(group, "no-copy", "replica-priority")

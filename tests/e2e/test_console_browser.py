@@ -25,7 +25,7 @@ def page():
     with sync_playwright() as playwright:
         flags = ["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
         browser = playwright.chromium.launch(executable_path=tool("chromium"), args=flags)
-        page, errors, urls = browser.new_page(locale="en-US"), [], []
+        page, errors, urls = browser.new_page(locale="en-US", ignore_https_errors=True), [], []
         page.set_default_timeout(2000 * PATIENCE)
         page.on("pageerror", lambda error: errors.append(error.stack))
         page.on("console", lambda message: message.type == "error" and errors.append(message.text))
@@ -36,7 +36,7 @@ def page():
         page.unroute_all(behavior="ignoreErrors")
         browser.close()
     assert [error for error in errors if not error.startswith("Failed to load resource")] == []
-    assert all(url.startswith("http://127.0.0.1:") for url in urls)
+    assert all(url.startswith(("http://127.0.0.1:", "https://127.0.0.1:")) for url in urls)
 
 
 def check_layout(page, name):

@@ -154,20 +154,23 @@ def test_the_loss_alert_follows_members_to_new_addresses(tmp_path, members, fire
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.parametrize("masters, fires", [
-    ({"a": "0x10 5+5x20"}, True),
-    ({"a": "0x10 7x12 stale", "b": "_x24 7x7"}, True),
-    ({"a": "0x10 9000-10x20"}, False),
-    ({"a": "0x10" + " 40 60" * 11}, False),
-    ({"a": "0x10 7x17 6 5"}, False),
-], ids=["grows", "failover", "shrinks", "steady", "resumes"])
-def test_the_queue_alert_follows_the_trend_across_masters(tmp_path, masters, fires):
+@pytest.mark.parametrize("masters, position, fires", [
+    ({"a": "0x10 5+5x20"}, "_", True),
+    ({"a": "0x10 7x12 stale", "b": "_x24 7x7"}, "_", True),
+    ({"a": "0x10 9000-10x20"}, "_", False),
+    ({"a": "0x10" + " 40 60" * 11}, "_", False),
+    ({"a": "0x10 7x17 6 5"}, "_", False),
+    ({"a": "0x10" + " 1000 1100" * 11}, "1+1x10 11x22", True),
+    ({"a": "0x10" + " 1000 1100" * 11}, "1+1x33", False),
+    ({"a": "0x33"}, "7x33", False),
+], ids=["grows", "failover", "shrinks", "steady", "resumes", "capped", "capped-and-read", "idle-stream"])
+def test_the_queue_alert_follows_the_trend_across_masters(tmp_path, masters, position, fires):
     test = {
         "interval": "1m",
         "input_series": [
             {"series": f'redoubt_queue_waiting_jobs{{instance="{name}",shard="s",id="1"}}', "values": values}
             for name, values in masters.items()
-        ],
+        ] + [{"series": 'redoubt_queue_stream_position{instance="a",shard="s",id="1"}', "values": position}],
         "promql_expr_test": [{
             "expr": 'count(ALERTS{alertname="RedoubtQueueNotDraining",alertstate="firing"})',
             "eval_time": f"{minute}m",
@@ -217,6 +220,8 @@ def test_prometheus_follows_a_failover(world):
     assert [labels["queue"] for labels in prometheus.wait("redoubt_queue_waiting_jobs")] == [odd_name]
     assert {labels["master_name"] for labels in prometheus.wait("redoubt_failovers_total")} == {"mymaster", odd_name}
 
+    group.data[0].cmd("XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM")
+    group.data[0].cmd("WAIT", 2, 0)
     group.data[0].kill9()
     new = group.wait_new_master(group.data[0])
     prometheus.wait(f'redoubt_master{{instance="127.0.0.1:{new.http}"}} == 1')

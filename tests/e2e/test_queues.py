@@ -91,6 +91,30 @@ def test_a_queue_is_named_only_to_who_may_read_it(world):
     assert node.cmd("ACL", "LOG") == []
 
 
+def test_real_libraries_with_a_separator_or_prefix_of_their_own(world):
+    node = with_http(world).server(PRODUCT)
+    url = f"redis://{node.ip}:{node.port}"
+    for db, separator in enumerate([":", "::", "-p-"]):
+        with celery.Celery(broker=f"{url}/{db}", set_as_current=False) as app:
+            app.conf.broker_transport_options = {"sep": separator}
+            for priority in 0, 3, 9:
+                app.send_task("celery_jobs.square", [2], queue="billing__mail", priority=priority, ignore_result=True)
+    enqueue = f"import redis, rq; rq.Queue('low', connection=redis.from_url('{url}/3')).enqueue('rq_jobs.square', 2)"
+    subprocess.run([sys.executable, "-c", enqueue], env={**os.environ, "RQ_KEY_PREFIX": "shop"}, check=True)
+    wait_for({f"celery db{db} billing__mail": 3 for db in range(3)} | {"rq db3 shop:queue:low": 1}, [node])
+    assert list(read([node], "oldest_job_age_seconds")) == ["rq db3 shop:queue:low"]
+
+
+def test_the_position_of_a_capped_stream_moves_only_when_its_group_reads(world):
+    node = with_http(world).server(PRODUCT)
+    node.cmd("XGROUP", "CREATE", "orders", "billing", "$", "MKSTREAM")
+    for _ in range(3):
+        node.cmd("XADD", "orders", "MAXLEN", 1, "7-*", "a", 1)
+    wait_for({"stream db0 orders billing": 0}, [node], "stream_position")
+    node.cmd("XREADGROUP", "GROUP", "billing", "one", "STREAMS", "orders", ">")
+    assert read([node], "stream_position") == {"stream db0 orders billing": 9}
+
+
 def test_named_keys_count_and_reading_changes_nothing(world):
     node = with_http(world).server(PRODUCT, "queue-keys jobs:* outbox")
     node.cmd("RPUSH", "jobs:a", 1, 2)
@@ -121,6 +145,11 @@ def test_doctor_names_orphaned_reply_lists_and_keeps_its_status(world):
     after = doctor()
     assert "orphaned" not in before.stdout and before.returncode == after.returncode
     assert "2 orphaned Celery reply lists" in " ".join(after.stdout.split()) and "database 2" in after.stdout
+
+    client.lpush("celeryev.1", "{}")
+    client.sadd("_kombu.binding.celeryev", "#\x06\x16^.*$\x06\x16celeryev.1")
+    assert "1 orphaned Celery event list" in doctor().stdout
+    client.delete("celeryev.1", "_kombu.binding.celeryev")
 
     manual = (RULES.parents[1] / "docs/guide/queues.md").read_text()
     [line] = re.findall(r"^redoubt cli --login -n 0 --scan .*", manual, re.MULTILINE)

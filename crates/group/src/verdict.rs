@@ -27,7 +27,7 @@ pub(crate) use machine::CLOCK_SECS;
 pub use machine::{is_impaired, with_disk_error};
 pub use notes::old_secrets;
 pub use sites::{show_lag, why_unsettled};
-pub use status::{Finding, Severity, StandbyStatus, State, Status};
+pub use status::{Finding, Ports, Severity, StandbyStatus, State, Status};
 
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Code, Id, Summary};
@@ -81,6 +81,7 @@ pub fn judge(view: &View) -> Status {
     let verified = sets.iter().map(|set| set.verification().map_or(0, |it| it.completed));
     let status = Status {
         machines: view.size(),
+        addresses: view.roster.active().filter(|it| !it.host.is_empty()).map(Ports::of).collect(),
         differing_copies: sets.iter().map(|set| set.differing().len()).sum(),
         standbys: view.standbys().map(|it| sites::standing(view, it)).collect(),
         verified_at: verified.min().unwrap_or(0),

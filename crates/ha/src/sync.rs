@@ -141,7 +141,8 @@ pub(crate) struct SyncSide {
     drops_limping: AtomicBool,
     voter_count: AtomicUsize,
     mandate: Mutex<membership::Mandate>,
-    site: Mutex<Site>,
+    /// `None` unless the node is part of a machine.
+    site: Mutex<Option<Site>>,
     /// The incarnation for which the AOF is called complete; 0 for none.
     aof_owner: AtomicU64,
     mark_aof_end: OnceLock<Box<dyn Fn(Id, u64) + Send + Sync>>,

@@ -13,7 +13,10 @@ impl LogOrigin {
     /// The auxiliary field of an RDB that passes this on, through restarts and to replicas.
     pub const AUX: &[u8] = b"redoubt-log-of-redis";
 
-    /// Whether an RDB with this auxiliary field is followed by such commands. Redoubt reports version 7.
+    /// The field `redis-ver` of Redoubt's own RDBs. It names the Redis whose format they have, and must stay below 8.
+    pub const OWN_VERSION: &[u8] = b"7.4.0";
+
+    /// Whether an RDB with this auxiliary field is followed by such commands.
     pub fn is_shown_by(name: &[u8], value: &[u8]) -> bool {
         name == LogOrigin::AUX || (name == b"redis-ver" && stdx::leading_i64(value) >= 8)
     }

@@ -48,7 +48,12 @@ pub fn start(
         lock(roles).history = Some(Arc::clone(&history));
         let [for_login, for_routers, for_sites] = [board; 3].map(Arc::clone);
         web::console::Target {
-            seeds: vec![options.local(console_port)],
+            // A blocked machine answers only on its Sentinel port.
+            seeds: Vec::from_iter(
+                BTreeSet::from([console_port, options.sentinel_port])
+                    .into_iter()
+                    .map(|port| options.local(port)),
+            ),
             tls: options.connection(tls).tls,
             protected_mode: config.protected_mode || certificate_is_login,
             doctor,

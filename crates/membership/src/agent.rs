@@ -391,6 +391,7 @@ impl Agent {
             hands_over: proposer.floor().owner == facts.incarnation
                 && proposer.tenure().is_none()
                 && (facts.is_leaving || !facts.is_master),
+            is_stopping: facts.is_stopping,
             stopped: self.served.filter(|_| !facts.is_serving && proposer.tenure().is_none()),
             sealed: (proposer.journal().seal > proposer.floor())
                 .then(|| proposer.journal().clone()),

@@ -44,6 +44,9 @@ pub struct Summary {
     pub is_chosen: bool,
     /// It has given up its tenure for such a target.
     pub hands_over: bool,
+    /// It is shutting down. Only the sentinels' history uses that.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_stopping: bool,
     /// A tenure under which it has served, and no longer answers even reads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped: Option<Ballot>,

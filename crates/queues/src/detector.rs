@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::{self, Sign};
-use crate::{Answer, Ask, Key, Kind, Library, Queue, Store};
+use crate::{Answer, Ask, Key, Kind, Library, Queue, Store, binding};
 
-/// The queues of one library that a detector keeps. It keeps the first by name, so that a master and its replicas keep the same.
+/// The queues of one library that a detector keeps.
 pub const QUEUES_MAX: usize = 200;
+/// The members of one registering set that are read.
+const MEMBERS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 512;
 /// Nothing registers a queue that `queue-keys` names. It stays known for this long after it was last seen or awaited.
 const OTHER_KEPT_MS: i64 = 24 * 3600 * 1000;
@@ -20,11 +22,13 @@ pub struct Waiter {
     pub group: Option<Vec<u8>>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Seen {
     is_in_pass: bool,
-    /// The last pass has not found it, so it gives way to any other queue.
+    /// The last pass has not found it.
     is_missed: bool,
+    /// It had jobs at some time when its library was over the limit.
+    was_used: bool,
     /// The end of the last pass that found it, in the caller's milliseconds.
     at: i64,
 }
@@ -91,13 +95,14 @@ impl Detector {
                 _ if *kind == Kind::Stream => ask(Ask::Groups),
                 Some(Sign::BullMeta(_)) => self.add_bull(key),
                 Some(Sign::Meta(_)) => ask(Ask::Field("opts.maxLenEvents")),
-                Some(_) => ask(Ask::Members(QUEUES_MAX + 1)),
+                Some(_) => ask(Ask::Members(MEMBERS_MAX)),
                 None => {}
             }
             if *kind != Kind::Stream && self.is_named(name) {
                 [Ask::ListLength, Ask::SortedSetLength].into_iter().for_each(ask);
             }
         }
+        let mut unclear = Vec::new();
         for ((key, _), answer) in questions.iter().zip(store.answer(&questions)?) {
             match answer {
                 Answer::Groups(groups) => {
@@ -105,12 +110,70 @@ impl Detector {
                         .into_iter()
                         .for_each(|it| self.add(Library::Stream, key.clone(), it.name));
                 }
-                Answer::Texts(members) => members.iter().for_each(|it| self.add_member(key, it)),
+                Answer::Texts(members) => {
+                    members.iter().for_each(|it| self.add_member(key, it, &mut unclear));
+                }
                 Answer::Text(_) => self.add_bull(key),
                 Answer::Count(1..) => self.add(Library::Other, key.clone(), Vec::new()),
                 _ => {}
             }
         }
+        self.add_by_keys(store, &unclear)?;
+        Library::ALL.into_iter().try_for_each(|library| self.trim(store, library))
+    }
+
+    /// Each entry has the queues that one binding may mean. If only one of them has jobs, that is the queue. If several have,
+    /// each key with jobs is a queue of its own name.
+    fn add_by_keys<S: Store>(&mut self, store: &mut S, all: &[Vec<Queue>]) -> Result<(), S::Error> {
+        let questions = Vec::from_iter(all.iter().flatten().flat_map(Queue::parts));
+        let answers = questions.iter().zip(store.answer(&questions)?);
+        let filled = answers.filter(|(_, it)| it.count() > Some(0)).map(|((key, _), _)| key);
+        let filled = BTreeSet::from_iter(filled);
+        let filled_parts = |queue: &Queue| {
+            queue.parts().into_iter().map(|(key, _)| key).filter(|key| filled.contains(key))
+        };
+        for queues in all {
+            match Vec::from_iter(queues.iter().filter(|it| filled_parts(it).next().is_some()))[..] {
+                [only] => self.add(Library::Celery, only.key.clone(), only.detail.clone()),
+                _ => (queues.iter().flat_map(filled_parts))
+                    .for_each(|key| self.add(Library::Celery, key, Vec::new())),
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies [`QUEUES_MAX`]. Queues with jobs stay first, then those that are still registered, then those that have had jobs.
+    /// The name decides the rest, so that a master and its replicas keep the same queues.
+    fn trim<S: Store>(&mut self, store: &mut S, library: Library) -> Result<(), S::Error> {
+        let Some(queues) = self.known.get_mut(&library).filter(|it| it.len() > QUEUES_MAX) else {
+            return Ok(());
+        };
+        // The groups of one stream share their question.
+        let mut questions = Vec::from_iter(queues.keys().flat_map(Queue::parts));
+        questions.dedup();
+        let mut filled = BTreeSet::new();
+        for ((key, _), answer) in questions.iter().zip(store.answer(&questions)?) {
+            match answer {
+                Answer::Count(1..) => _ = filled.insert((key.clone(), None)),
+                Answer::Groups(groups) => {
+                    let behind = groups.into_iter().filter(|it| it.lag != Some(0));
+                    filled.extend(behind.map(|it| (key.clone(), Some(it.name))));
+                }
+                _ => {}
+            }
+        }
+        let mut ranked = Vec::new();
+        for (queue, mut seen) in std::mem::take(queues) {
+            let is_filled = |(key, _)| filled.contains(&(key, queue.group().map(Vec::from)));
+            let has_jobs = queue.parts().into_iter().any(is_filled);
+            seen.was_used |= has_jobs;
+            ranked.push((has_jobs, queue, seen));
+        }
+        ranked.sort_by_key(|(has_jobs, _, seen)| (!has_jobs, seen.is_missed, !seen.was_used));
+        if ranked.drain(QUEUES_MAX..).any(|(has_jobs, _, seen)| has_jobs || !seen.is_missed) {
+            self.overfull[1].insert(library);
+        }
+        queues.extend(ranked.into_iter().map(|(_, queue, seen)| (queue, seen)));
         Ok(())
     }
 
@@ -200,15 +263,32 @@ impl Detector {
         }
     }
 
-    fn add_member(&mut self, set: &Key, member: &[u8]) {
+    /// A binding that can be read in several ways goes to `unclear`.
+    fn add_member(&mut self, set: &Key, member: &[u8], unclear: &mut Vec<Vec<Queue>>) {
         let (prefix, name) = self.split(set.db, &set.name);
         match names::sign(name) {
-            Some(Sign::Bindings(start)) => {
-                let (queue, separator) = names::split_binding(member).unwrap_or((member, b":"));
-                self.add(Library::Celery, set.sibling(&[prefix, start, queue]), separator.to_vec());
+            Some(Sign::Bindings(..)) if member.len() > 3 * NAME_BYTES_MAX => {
+                self.overfull[1].insert(Library::Celery);
+            }
+            Some(Sign::Bindings(start, exchange)) => {
+                let queue = |it: binding::Split| Queue {
+                    library: Library::Celery,
+                    key: set.sibling(&[prefix, start, it.queue]),
+                    detail: it.separator.to_vec(),
+                    prefix: prefix.len(),
+                };
+                let queues =
+                    Vec::from_iter(binding::splits(member, exchange).into_iter().map(queue));
+                match <[Queue; 1]>::try_from(queues) {
+                    Ok([Queue { library, key, detail, .. }]) => self.add(library, key, detail),
+                    Err(queues) => unclear.push(queues),
+                }
             }
             Some(Sign::RqQueues) => {
                 self.add(Library::Rq, set.sibling(&[prefix, member]), Vec::new())
+            }
+            Some(Sign::Queues(start)) if member.starts_with(&[start, b":queue:"].concat()) => {
+                self.add(Library::Rq, set.sibling(&[prefix, member]), start.to_vec());
             }
             Some(Sign::SidekiqQueues) => {
                 self.add(Library::Sidekiq, set.sibling(&[prefix, b"queue:", member]), Vec::new());
@@ -218,20 +298,20 @@ impl Detector {
     }
 
     fn add(&mut self, library: Library, key: Key, detail: Vec<u8>) {
-        let is_too_long = key.name.len() + detail.len() > NAME_BYTES_MAX;
+        if key.name.len() + detail.len() > NAME_BYTES_MAX {
+            self.overfull[1].insert(library);
+            return;
+        }
         let prefix = self.split(key.db, &key.name).0.len();
         let queues = self.known.entry(library).or_default();
-        if !is_too_long {
-            let seen = Seen { is_in_pass: true, is_missed: false, at: 0 };
+        let queue = Queue { library, key, detail, prefix };
+        if library == Library::Celery {
             // A new separator replaces the old one.
-            queues.retain(|known, seen| !(seen.is_missed && known.key == key));
-            queues.insert(Queue { library, key, detail, prefix }, seen);
+            let with = |detail| Queue { detail, ..queue.clone() };
+            let same_key = with(Vec::new())..with(vec![u8::MAX]);
+            queues.extract_if(same_key, |known, seen| seen.is_missed && *known != queue).count();
         }
-        if queues.len() > QUEUES_MAX {
-            _ = queues.extract_if(.., |_, seen| seen.is_missed).next();
-        }
-        if is_too_long || (queues.len() > QUEUES_MAX && queues.pop_last().is_some()) {
-            self.overfull[1].insert(library);
-        }
+        let seen = queues.entry(queue).or_default();
+        (seen.is_in_pass, seen.is_missed) = (true, false);
     }
 }

@@ -4,10 +4,12 @@ use keyspace::{Database, DbStripe, Keyspace, StripeMask};
 use structures::hash::hash_bytes;
 use structures::{Entry, StreamId, ValueRef};
 
-use crate::{Answer, Ask, Detector, Group, Key, Kind, QUEUES_MAX, Store};
+use crate::{Answer, Ask, Detector, Group, Key, Kind, Store};
 
 /// Buckets and keys that are read in one hold of a stripe.
 const HOLD_KEYS: usize = 256;
+/// The groups of one stream that are read.
+const GROUPS_MAX: usize = 1000;
 /// A larger job is not copied, so its age stays unknown.
 const JOB_BYTES_MAX: usize = 256 << 10;
 
@@ -88,7 +90,7 @@ fn answer(value: Option<ValueRef<'_>>, ask: Ask) -> Option<Answer> {
         }
         (Ask::Field(field), Some(ValueRef::Hash(hash))) => text(hash.get(field.as_bytes())?)?,
         (Ask::Groups, Some(ValueRef::Stream(stream))) => {
-            let groups = stream.groups().take(QUEUES_MAX + 1).map(|(name, group)| Group {
+            let groups = stream.groups().take(GROUPS_MAX).map(|(name, group)| Group {
                 name: name.to_vec(),
                 last_id: group.last_id,
                 lag: stream.lag(group).map(|lag| lag.max(0) as u64),

@@ -18,6 +18,8 @@ pub struct Reading {
     pub waiting: u64,
     /// When the oldest job was queued or became due, in Unix milliseconds, if it says so.
     pub since: Option<i64>,
+    /// For a stream's group, a number that changes when it reads: the sum of the two parts of the last ID that it got.
+    pub position: Option<u64>,
 }
 
 impl Reading {
@@ -72,7 +74,7 @@ impl Detector {
                 continue;
             }
             taken.extend(questions.iter().map(|(key, _)| key.clone()));
-            let reading = Reading { queue: queue.clone(), waiting: 0, since: None };
+            let reading = Reading { queue: queue.clone(), waiting: 0, since: None, position: None };
             probes.push(Probe { reading, step: Step::Lengths, questions });
         }
         loop {
@@ -101,6 +103,8 @@ impl Probe {
                 let own = groups.iter().find(|it| Some(&it.name[..]) == reading.queue.group());
                 let Some(group) = own else { return Step::Absent };
                 reading.waiting = group.lag.unwrap_or(0);
+                reading.position =
+                    Some(group.last_id.ms.wrapping_add(group.last_id.seq) % (1 << 53));
                 let count = if group.lag.is_some() { 1 } else { entries_max };
                 questions.push((key.clone(), Ask::After(group.last_id, count)));
                 Step::Entries(group.lag.is_none())
@@ -136,7 +140,9 @@ impl Probe {
                 Step::Done
             }
             (Step::Next, [Answer::Text(id)]) if library == Library::Rq => {
-                let job = key.sibling(&[&key.name[..reading.queue.prefix], b"rq:job:", id]);
+                let Queue { detail, prefix, .. } = &reading.queue;
+                let start = if detail.is_empty() { &b"rq"[..] } else { detail };
+                let job = key.sibling(&[&key.name[..*prefix], start, b":job:", id]);
                 questions.push((job, Ask::Field("enqueued_at")));
                 Step::Time
             }

@@ -5,14 +5,14 @@ use serde::Serialize;
 use crate::{Ask, Key};
 
 pub(crate) const KOMBU_BINDING: &[u8] = b"_kombu.binding.";
-/// By default it separates the parts of a binding, and a queue from its priority.
-const KOMBU_SEPARATOR: &[u8] = b"\x06\x16";
 /// Kombu clamps a message's priority to this.
 const KOMBU_PRIORITY_MAX: u8 = 9;
 /// Begins the key of each of RQ's queues.
 pub(crate) const RQ_QUEUE: &[u8] = b"rq:queue:";
 /// Matches the lists in which Celery's workers answer `inspect` and `control`.
 pub const REPLY_LIST_PATTERN: &str = "*.reply.celery.pidbox*";
+/// Matches the lists in which a monitor, such as Flower, gets Celery's events.
+pub const EVENT_LIST_PATTERN: &str = "*celeryev.*";
 
 /// Whose queue it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -60,7 +60,7 @@ pub struct Queue {
     pub library: Library,
     /// Its main key. With BullMQ, what its keys begin with.
     pub key: Key,
-    /// A stream's group, or what Celery puts between the key and a priority. Otherwise empty.
+    /// A stream's group, what Celery puts between the key and a priority, or RQ's prefix if the user has chosen one. Otherwise empty.
     pub(crate) detail: Vec<u8>,
     /// The bytes of `key` that name a router's database.
     pub(crate) prefix: usize,
@@ -105,7 +105,7 @@ impl Queue {
     pub fn parts(&self) -> Vec<(Key, Ask)> {
         let part = |suffix: &[u8], ask| (self.key.sibling(&[&self.key.name, suffix]), ask);
         match self.library {
-            Library::Celery => {
+            Library::Celery if !self.detail.is_empty() => {
                 let steps = (1..=KOMBU_PRIORITY_MAX)
                     .map(|step| [&self.detail[..], &[b'0' + step]].concat());
                 [Vec::new()].into_iter().chain(steps).map(|it| part(&it, Ask::ListLength)).collect()
@@ -115,7 +115,7 @@ impl Queue {
                 part(b":paused", Ask::ListLength),
                 part(b":prioritized", Ask::SortedSetLength),
             ],
-            Library::Rq | Library::Sidekiq => vec![part(b"", Ask::ListLength)],
+            Library::Celery | Library::Rq | Library::Sidekiq => vec![part(b"", Ask::ListLength)],
             Library::Stream => vec![part(b"", Ask::Groups)],
             Library::Other => vec![part(b"", Ask::ListLength), part(b"", Ask::SortedSetLength)],
         }
@@ -133,10 +133,12 @@ impl Queue {
 /// What a key's name says of queues.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Sign<'a> {
-    /// A set of Celery's bindings, after this `global_keyprefix`.
-    Bindings(&'a [u8]),
+    /// A set of Celery's bindings, with its `global_keyprefix` and its exchange.
+    Bindings(&'a [u8], &'a [u8]),
     /// A set of the keys of RQ's queues.
     RqQueues,
+    /// The same under this prefix of the user's choice, or any other key that ends in `:queues`.
+    Queues(&'a [u8]),
     /// A set of the names of Sidekiq's queues.
     SidekiqQueues,
     /// The settings of a BullMQ queue whose keys begin with this.
@@ -157,7 +159,7 @@ pub(crate) fn sign(key: &[u8]) -> Option<Sign<'_>> {
         // These carry Celery's own events and control messages.
         let exchange = &key[at + KOMBU_BINDING.len()..];
         let is_control = exchange == b"celeryev" || exchange.ends_with(b".pidbox");
-        return (!is_control).then_some(Sign::Bindings(&key[..at]));
+        return (!is_control).then_some(Sign::Bindings(&key[..at], exchange));
     }
     match key.strip_suffix(b":meta") {
         Some(start) if key.starts_with(b"bull:") || key.starts_with(b"{bull") => {
@@ -165,7 +167,8 @@ pub(crate) fn sign(key: &[u8]) -> Option<Sign<'_>> {
         }
         Some(start) => Some(Sign::Meta(start)),
         None if key == b"rq:queues" => Some(Sign::RqQueues),
-        None => (key == b"queues").then_some(Sign::SidekiqQueues),
+        None if key == b"queues" => Some(Sign::SidekiqQueues),
+        None => key.strip_suffix(b":queues").map(Sign::Queues),
     }
 }
 
@@ -173,26 +176,11 @@ pub(crate) fn sign(key: &[u8]) -> Option<Sign<'_>> {
 pub(crate) fn registers_of(awaited: &[u8]) -> Vec<Vec<u8>> {
     match awaited.strip_suffix(b":marker").or_else(|| awaited.strip_suffix(b":wait")) {
         Some(start) => vec![[start, b":meta"].concat()],
-        None => vec![[KOMBU_BINDING, awaited].concat()],
-    }
-}
-
-/// The queue and the separator in one of Celery's bindings, which has a routing key, a pattern and a queue.
-pub(crate) fn split_binding(binding: &[u8]) -> Option<(&[u8], &[u8])> {
-    if let Some(at) = binding.windows(2).rposition(|pair| pair == KOMBU_SEPARATOR) {
-        return Some((&binding[at + 2..], KOMBU_SEPARATOR));
-    }
-    // The transport option `sep` has chosen another. It encloses a topic exchange's pattern, a regular expression from `^` to `$`.
-    if let Some(end) = binding.windows(2).rposition(|pair| pair[0] == b'$') {
-        let separator = &binding[end + 1..end + 2];
-        if find(&binding[..end], &[separator[0], b'^']).is_some() {
-            return Some((&binding[end + 2..], separator));
+        None => {
+            let of_rq = find(awaited, b":queue:").map(|at| [&awaited[..at], b":queues"].concat());
+            of_rq.into_iter().chain([[KOMBU_BINDING, awaited].concat()]).collect()
         }
     }
-    // A direct exchange has no pattern, so the separator stands there twice.
-    let is_doubled = |pair: &[u8]| pair[0] == pair[1] && pair[0].is_ascii_punctuation();
-    let at = binding.windows(2).position(is_doubled)?;
-    Some((&binding[at + 2..], &binding[at..=at]))
 }
 
 /// The library that has written a key, if the name leaves no doubt. That includes results and statistics.
@@ -207,18 +195,20 @@ pub fn written_by(key: &[u8]) -> Option<Library> {
     }
 }
 
-/// Whether Celery's workers answer `inspect` or `control` in a list of this name.
-pub fn is_reply_list(key: &[u8]) -> bool {
-    stdx::glob_match(REPLY_LIST_PATTERN.as_bytes(), key, false)
-        && find(key, KOMBU_BINDING).is_none()
+/// Whether a key is one of the lists that [`REPLY_LIST_PATTERN`] or [`EVENT_LIST_PATTERN`] stands for.
+pub fn is_list_of(pattern: &str, key: &[u8]) -> bool {
+    stdx::glob_match(pattern.as_bytes(), key, false) && find(key, KOMBU_BINDING).is_none()
 }
 
 /// For fuzzing: reads `input` as a key's name, as a binding and as a job.
 #[doc(hidden)]
 pub fn fuzz(input: &[u8]) {
-    _ = (sign(input), written_by(input), is_reply_list(input), registers_of(input));
-    if let Some((queue, separator)) = split_binding(input) {
-        assert!(input.ends_with(&[separator, queue].concat()));
-    }
+    _ = (
+        sign(input),
+        written_by(input),
+        is_list_of(REPLY_LIST_PATTERN, input),
+        registers_of(input),
+    );
+    crate::binding::fuzz(input);
     crate::measure::fuzz(input);
 }

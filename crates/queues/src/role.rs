@@ -2,7 +2,7 @@
 
 use structures::ValueRef;
 
-use crate::names::{KOMBU_BINDING, find, is_reply_list, written_by};
+use crate::names::{KOMBU_BINDING, REPLY_LIST_PATTERN, find, is_list_of, written_by};
 
 /// What a key is to a job library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +104,7 @@ pub fn role(key: &[u8], value: ValueRef<'_>, exists: &dyn Fn(&[u8]) -> bool) -> 
         {
             Role::Jobs
         }
-        (List(_), _) if is_reply_list(key) => Role::Transient,
+        (List(_), _) if is_list_of(REPLY_LIST_PATTERN, key) => Role::Transient,
         (List(_), b"logs") if begins(key, &["bull:", "{bull"]) => Role::JobDetails,
         (List(_), _) if find(key, b"celery-taskset-meta-").is_some() => Role::JobDetails,
         (List(_), _) => Role::Jobs,

@@ -149,6 +149,87 @@ fn celery_is_counted_with_any_priorities_separator_and_prefix() {
 }
 
 #[test]
+fn celerys_separator_comes_from_evidence() {
+    let mut data = Data::new(&[
+        "SADD _kombu.binding.x billing__invoices::billing__invoices celery::::celery r-p--p-r",
+        "LPUSH billing__invoices:3 a",
+        "LPUSH celery::9 a b",
+        "LPUSH r-p-6 a",
+        // Only the keys tell where these queues' names begin.
+        "SADD _kombu.binding.y key::one__job key::no__job key::::both",
+        "LPUSH one__job:3 a",
+        "LPUSH both a",
+        "LPUSH both::3 a b",
+    ]);
+    assert_eq!(
+        data.queues(false, &[]),
+        [
+            "Celery 0 billing__invoices 1 -",
+            "Celery 0 both 1 -",
+            "Celery 0 both::3 2 -",
+            "Celery 0 celery 2 -",
+            "Celery 0 one__job 1 -",
+            "Celery 0 r 1 -",
+        ]
+    );
+}
+
+#[test]
+fn no_job_is_missed_under_any_separator() {
+    let mut prng = Prng::new(7);
+    let mut word = |letters: &str, most: u64| -> String {
+        let mut below = |bound: u64| (prng.next_u64() % bound) as usize;
+        let length = 1 + below(most);
+        (0..length).map(|_| letters.as_bytes()[below(letters.len() as u64)] as char).collect()
+    };
+    for round in 0..500 {
+        let (queue, separator) = (word("ab:_", 6), word(":_-", 3));
+        let key = if round % 2 == 0 { queue.clone() } else { word("cd:_", 4) };
+        let pattern = if round % 3 == 0 { "^c$" } else { "" };
+        let binding = [&key, pattern, &queue].join(&separator);
+        let data = Data::new(&[
+            &format!("SADD _kombu.binding.x {binding}"),
+            &format!("LPUSH {queue} a"),
+            &format!("LPUSH {queue}{separator}3 a b"),
+        ]);
+        let readings = data.pass(&mut Detector::new(false), 0);
+        assert_eq!(readings.iter().map(|it| it.waiting).sum::<u64>(), 3, "{binding}");
+    }
+}
+
+#[test]
+fn rqs_prefix_comes_from_its_set_of_queues() {
+    let mut data = Data::new(&[
+        "SADD shop:queues shop:queue:low",
+        "RPUSH shop:queue:low first",
+        "HSET shop:job:first enqueued_at 2027-01-15T07:59:58Z",
+        "SADD airport:queues gate",
+    ]);
+    assert_eq!(data.queues(false, &[]), ["RQ 0 shop:queue:low 1 2"]);
+}
+
+#[test]
+fn empty_queues_give_way() {
+    let bind = |name: &str| format!(r#"SADD _kombu.binding.x "\x06\x16\x06\x16{name}""#);
+    let mut data = Data::new(&[&bind("z"), r#"LPUSH "z\x06\x163" a"#, "XADD s 1-1 a b"]);
+    data.line("XGROUP CREATE s z 0");
+    for number in 0..2 * QUEUES_MAX {
+        data.line(&bind(&format!("bcast.{number}")));
+        data.line(&format!("XGROUP CREATE s g{number} $"));
+    }
+    let mut detector = Detector::new(false);
+    let readings = data.pass(&mut detector, 0);
+    let filled = readings.iter().filter(|it| it.waiting > 0);
+    assert_eq!(
+        Vec::from_iter(filled.map(|it| it.queue.library)),
+        [Library::Celery, Library::Stream]
+    );
+    assert!(readings.len() == 2 * QUEUES_MAX && detector.is_overfull(Library::Celery));
+    data.line(r#"DEL "z\x06\x163""#);
+    assert!(data.pass(&mut detector, 0).iter().any(|it| show(it) == "Celery 0 z 0 -"));
+}
+
+#[test]
 fn the_other_libraries_tell_how_long_the_oldest_job_has_waited() {
     let mut data = Data::new(&[
         "SADD rq:queues rq:queue:low rq:queue:none",
@@ -211,6 +292,9 @@ fn a_celery_queue_outlasts_a_flush_until_its_place_is_needed() {
     data.line("LPUSH mail a b");
     assert_eq!(show(&data.pass(&mut detector, i64::MAX)[0]), "Celery 0 mail 2 -");
     (0..QUEUES_MAX).for_each(|number| data.line(&bind(&format!("z{number:03}"))));
+    assert_eq!(show(&data.pass(&mut detector, i64::MAX)[0]), "Celery 0 mail 2 -");
+    data.line("DEL mail");
+    data.pass(&mut detector, i64::MAX);
     let readings = data.pass(&mut detector, i64::MAX);
     assert_eq!((readings.len(), readings[0].queue.name()), (QUEUES_MAX, &b"z000"[..]));
     assert!(!detector.is_overfull(Library::Celery));

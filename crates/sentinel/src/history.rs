@@ -110,6 +110,9 @@ pub(crate) fn record(c: &mut Core, m: &Master, name: &str, payload: &str) {
     fields.extend(
         voter.and_then(|voter| sync_evidence(voter, name)).unwrap_or_else(|| evidence(c, m, name)),
     );
+    if voter.is_some() && matches!(name, "+sync-vote" | "+promoted-slave") {
+        fields.extend(crate::sync::why_handed_over(c, m).map(|cause| ("cause", cause.to_owned())));
+    }
     let (vote_epoch, master_epoch) = match voter {
         Some(voter) => {
             (voter.vote().promised.epoch, voter.committed().map_or(0, |record| record.ballot.epoch))

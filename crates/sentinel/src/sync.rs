@@ -115,6 +115,19 @@ fn committed<'a>(c: &'a Core, m: &Master) -> Option<&'a Record> {
     c.voters.get(&m.name)?.committed()
 }
 
+/// Why the master is giving up its place, if the nodes' last reports show that it is.
+pub(crate) fn why_handed_over(c: &Core, m: &Master) -> Option<&'static str> {
+    let is_chosen = |node| report_of(c, node).is_some_and(|it| it.summary.is_chosen);
+    let old = m.node.sync.report.as_ref().map(|(_, report)| &report.summary);
+    match old {
+        Some(old) if old.is_stopping => Some("shutdown"),
+        Some(old) if old.needs_successor => Some("impaired"),
+        _ if !old.is_some_and(|it| it.hands_over) && !m.replicas.values().any(is_chosen) => None,
+        Some(old) if old.is_impaired || old.keeps_stalling || old.cannot_save => Some("impaired"),
+        _ => Some("operator"),
+    }
+}
+
 /// The report of a node that is answering.
 fn report_of<'a>(c: &Core, node: &'a Node) -> Option<&'a Report> {
     let link = c.link(node.link);

@@ -31,7 +31,8 @@ pub use prng::Prng;
 pub use routine::Routine;
 pub use size::class_size;
 pub use slot::{
-    NUMBERED_PREFIX, PINNED_0_PREFIX, SLOTS, STORED_NAMES_CLIENT, key_hash_slot, pinned_slot,
+    CONSOLE_CLIENT, NUMBERED_PREFIX, PINNED_0_PREFIX, SLOTS, STORED_NAMES_CLIENT, key_hash_slot,
+    pinned_slot,
 };
 pub use spliced::{Pieces, Spliced, extend_after};
 pub use text::{

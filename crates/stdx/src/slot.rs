@@ -8,6 +8,8 @@ pub const NUMBERED_PREFIX: &str = "{redoubt-db";
 pub const PINNED_0_PREFIX: &str = "{redoubt-pin0}";
 /// The client name with which a tool asks a node of a group with shards for the stored names of all databases.
 pub const STORED_NAMES_CLIENT: &str = "redoubt-stored-names";
+/// The console's client name. It asks for the same, and its commands do not count for HOTKEYS.
+pub const CONSOLE_CLIENT: &str = "redoubt-console";
 
 /// The slot that holds all keys of a pinned database.
 pub fn pinned_slot(database: u16) -> u16 {

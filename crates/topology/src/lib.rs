@@ -46,6 +46,7 @@ pub use proofs::{Exceptions, PLAIN_SENTINEL, Plain, Proofs, is_machine_port};
 pub use record::{Info, Instance, Record, Replica, items, records, text};
 pub use report::{Report, View};
 pub use resolve::Resolve;
+pub use stdx::CONSOLE_CLIENT;
 pub use stdx::{Address, printable};
 pub use survey::{Found, Master, ask_all, find_masters, masters_among, survey, survey_masters};
 pub use sync::{Problem, SyncStatus, VoterStatus};

@@ -60,7 +60,7 @@ export function showMember(state, address) {
   const product = ["Redoubt", "Valkey", "Redis"].find((name) => info[`${name.toLowerCase()}_version`]);
   const limit = +info.maxmemory ? ` of ${bytes(+info.maxmemory)}` : "";
   const details = facts([
-    ["Address", address],
+    [member.machine ? "Data port" : "Address", address],
     ["Process", process?.state],
     ["Error", member.error],
     ["Version", product && `${product} ${info[`${product.toLowerCase()}_version`]}`],
@@ -86,21 +86,24 @@ export function showMember(state, address) {
  */
 export function switchoverButton(state, group) {
   if (!group.views.length && !group.slots.length) return null;
+  const master = state.members[group.master];
+  const isSyncMachine = Boolean(master?.machine) && master?.info.replication_mode === "sync";
+  const isChosenHere = isSyncMachine || group.slots.length > 0;
   const replicas = group.nodes.filter((address) => {
     const node = state.members[address];
-    return node?.error === null && node.info.master_link_status === "up";
+    return node?.error === null && node.info.master_link_status === "up" && (!isSyncMachine || node.info.sync_member === "1");
   });
   const onclick = () => {
     const options = replicas.map((value) => h("option", { value }, nameOf(state, value)));
     const choice = /** @type {HTMLSelectElement} */ (h("select", {}, options));
-    const confirm = () => send("switchover", { group: group.name, master: group.master, replica: choice.value });
+    const confirm = () => send("switchover", { group: group.name, master: group.master, replica: isChosenHere ? choice.value : null });
     const effect = "pauses writes until the replica has all of them, and then becomes a replica itself.";
     const body = [
       h("p", {}, h("b", {}, nameOf(state, group.master)), ` ${effect} Clients move to the new master.`),
-      group.slots.length ? h("label", {}, "New master", choice) : h("p.muted", {}, "The sentinels choose the replica."),
+      isChosenHere ? h("label", {}, "New master", choice) : h("p.muted", {}, "The sentinels choose the replica."),
     ];
     open(`Switch over ${group.name}?`, body, "Cancel", [h("button.primary", { onclick: confirm }, "Switch over")]);
   };
-  const disabled = !replicas.length || state.members[group.master]?.error !== null;
+  const disabled = !replicas.length || master?.error !== null;
   return h("button.end", { onclick, disabled, title: disabled && "Needs a master with a connected replica" }, "Switch over…");
 }

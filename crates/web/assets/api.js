@@ -4,9 +4,13 @@
 
 /**
  * @typedef {object} Member
+ * @property {string} name
+ * @property {string | null} machine The name that the findings of `redoubt node` use.
  * @property {boolean} is_sentinel
  * @property {string | null} error If set, the other fields are the last known ones.
  * @property {boolean} is_denied
+ * @property {boolean} is_late It has missed a poll, which has not timed out yet.
+ * @property {boolean} is_machine_up Another port of its machine answers.
  * @property {{name: string, state: string} | null} process
  * @property {number} time
  * @property {Fields} info
@@ -70,6 +74,7 @@
  * @property {number} omitted_steps
  * @property {boolean} is_polled It is a cluster's, and its times are those of the console's polls.
  * @property {string | null} aftermath
+ * @property {string[]} missing The sentinels whose part is unknown.
  */
 
 const TOKEN = "redoubt-session";

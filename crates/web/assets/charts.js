@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { bytes, count, duration, nameOf } from "./format.js";
 
 /** @import {State} from "./api.js" */
-/** @typedef {Record<"time" | "rate" | "monitoring" | "latency" | "commit_latency" | "memory" | "lag", number>} Values */
+/** @typedef {Record<"time" | "rate" | "monitoring" | "latency" | "commit_latency" | "memory" | "lag", number>} Values The memory is null while no master has answered. */
 /** @typedef {{title: string, format: (value: number) => string, field: keyof Values}} Chart */
 
 /** In minutes. Before the last five, the server has a sample for each 30 seconds. */
@@ -83,7 +83,7 @@ export function charts(state, redraw) {
  * @param {State} state
  */
 function memoryLimit(state) {
-  const nodes = scope ? [scope] : state.groups.flatMap((group) => group.nodes);
+  const nodes = scope ? [scope] : state.groups.map((group) => group.master);
   const shown = nodes.map((node) => state.members[node]).filter((member) => scope || holdsData(member));
   const limits = shown.map((member) => Number(member?.info.maxmemory ?? 0));
   return limits.every(Boolean) ? limits.reduce((sum, limit) => sum + limit, 0) : 0;
@@ -100,7 +100,8 @@ const holdsData = (member) => member?.info.role === "master" && !member.error &&
  */
 function chart({ title, format, field }, now, limit, redraw) {
   const span = Math.max(20_000, now - (samples[0]?.time ?? now));
-  const points = samples.map((values) => ({ ...values, x: 100 - (100 * (now - values.time)) / span, value: values[field] }));
+  const known = samples.filter((values) => values[field] !== null);
+  const points = known.map((values) => ({ ...values, x: 100 - (100 * (now - values.time)) / span, value: values[field] }));
   const peak = Math.max(0, ...points.map((point) => point.value));
   let [line, area] = ["", ""];
   points.forEach(({ time, x, value }, at) => {

@@ -42,11 +42,24 @@ import { errorBanners } from "./reports.js";
 let whole;
 /** @type {Survey | undefined} Of the prefix that was opened last. */
 let part;
-/** @type {Usage[]} The opened prefixes, outermost first. */
-let path = [];
+
+/** @typedef {{db: number, raw: number[]}} Place */
+
+/**
+ * The URL of a place: `#data/DB/HEX/HEX…`, with the opened prefixes from the outermost on.
+ * @param {Place[]} path
+ */
+const urlOf = (path) =>
+  ["#data", ...path.slice(0, 1).map(({ db }) => db), ...path.map(({ raw }) => raw.map((byte) => byte.toString(16).padStart(2, "0")).join(""))].join("/");
+
+/** @returns {Place[]} */
+function openedPath() {
+  const [, db, ...prefixes] = /^#data\/\d{1,5}(\/([0-9a-f]{2}){1,200})+$/.test(location.hash) ? location.hash.split("/") : [];
+  return prefixes.map((hex) => ({ db: Number(db), raw: (hex.match(/../g) ?? []).map((byte) => parseInt(byte, 16)) }));
+}
 
 function focus() {
-  const last = path.at(-1);
+  const last = openedPath().at(-1);
   return last ? { db: last.db, bytes: last.raw } : null;
 }
 
@@ -72,29 +85,18 @@ function growth(perSecond) {
   return perMinute ? badge(perMinute > 0 ? "warn" : "good", `${perMinute > 0 ? "+" : "−"}${count(Math.abs(perMinute))} per min`) : badge("", "steady");
 }
 
-/**
- * @param {State} state
- * @param {() => void} redraw
- */
-export function dataPage(state, redraw) {
-  const opened = focus();
+/** @param {State} state */
+export function dataPage(state) {
+  const [path, opened] = [openedPath(), focus()];
   const isCurrent = part?.focus?.db === opened?.db && String(part?.focus?.bytes) === String(opened?.bytes);
   const survey = opened ? isCurrent && part : whole;
   /**
    * @param {string} text
-   * @param {Usage[]} target
+   * @param {Place[]} target
    */
-  const link = (text, target) => {
-    const onclick = () => {
-      path = target;
-      redraw();
-      // The next poll reports a failure.
-      loadData().then(redraw, () => {});
-    };
-    return h("button.link", { onclick }, h("code", {}, text));
-  };
+  const link = (text, target) => h("button.link", { onclick: () => (location.hash = urlOf(target)) }, h("code", {}, text));
   const title = h("h1", {}, "Data");
-  const steps = path.map((usage, at) => link(usage.prefix ?? "", path.slice(0, at + 1)));
+  const steps = path.map(({ raw }, at) => link(new TextDecoder().decode(Uint8Array.from(raw)), path.slice(0, at + 1)));
   const trail = opened && h("p.trail", {}, link("All keys", []), h("span.muted", {}, `› db ${opened.db}`), steps.flatMap((step) => ["›", step]));
   if (!survey) return [h("header", {}, title), trail, h("p.panel.empty", {}, "Sampling…")];
   const { databases, prefixes, largest, is_complete, scanned, keys, refused, errors } = survey;

@@ -14,7 +14,9 @@ export function trouble(member) {
   const process = member?.process?.state ?? "";
   if (["paused", "killed", "exited"].includes(process)) return process;
   if (!member) return "not polled";
-  if (member.error) return member.is_denied ? "no access" : member.error.startsWith("BUSY") ? "busy" : "down";
+  if (member.is_denied) return "no access";
+  if (member.error) return member.error.startsWith("BUSY") ? "busy" : member.is_machine_up ? "not serving" : "down";
+  if (member.is_late) return "not answering";
   return member.info.loading === "1" ? "loading" : "";
 }
 
@@ -33,6 +35,7 @@ export function linkOf(state, group, address) {
   // An address that the console cannot reach may be another name of the master.
   const isForeign = !group.nodes.includes(node.follows) && state.members[node.follows]?.error === null;
   if (isForeign) return ["bad", "other master"];
+  if (node.info.sync_reason === "standby") return ["good", "standby"];
   if (node.info.replication_mode === "sync" && node.info.sync_member === "0") return ["warn", "not in sync"];
   return ["good", node.lag === null ? "link up" : `lag ${bytes(node.lag)}`];
 }
@@ -75,7 +78,7 @@ function nodeCard(state, group, address) {
   const figures =
     node && !problem
       ? [`${rate === undefined ? "–" : count(rate)} ops/s`, keys, bytes(+node.info.used_memory)]
-      : [node?.error ?? problem];
+      : [node?.error && node.is_machine_up ? "Its machine runs, but turns clients away" : (node?.error ?? problem)];
   const votes = group.views.map((view) => {
     const [tone, verdict] = !view.is_up ? ["off", "unknown"] : view.down.includes(address) ? ["bad", "down"] : ["good", "up"];
     return h(`i.dot.${tone}`, { title: `${nameOf(state, view.sentinel)}: ${verdict}` });
@@ -86,6 +89,7 @@ function nodeCard(state, group, address) {
     { "data-key": address, onclick: () => showMember(state, address) },
     h("span.row", {}, h("b", {}, nameOf(state, address)), badge(problem ? "bad" : node?.follows ? "" : "accent", problem || role)),
     h("small.muted", {}, figures.join(" · ")),
+    node?.process && node.machine && h("small.muted", {}, node.machine),
     node?.info.group_zone && h("small.muted", {}, `Zone ${node.info.group_zone}`),
     votes.length > 0 && h("small.muted.votes", {}, votes, `up for ${seenUp} of ${votes.length} sentinels`),
   );

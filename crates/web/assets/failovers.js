@@ -26,7 +26,7 @@ function heading({ outcome, group, old_master, new_master, loss, started, durati
 }
 
 /** @param {Failover} failover */
-function explanation({ phases, detection, election, selection, loss_reason, aftermath }) {
+function explanation({ phases, detection, election, selection, loss_reason, aftermath, missing }) {
   let end = 0;
   const bars = phases.map(([name, ms]) => {
     end += ms;
@@ -44,6 +44,7 @@ function explanation({ phases, detection, election, selection, loss_reason, afte
       ["Why this replica?", selection],
       ["Were writes lost?", loss_reason],
       ["What was left?", aftermath],
+      ["What is missing?", missing.length > 0 && `The history of ${missing.join(", ")}, which may have been down or has restarted since.`],
     ]),
   ];
 }
@@ -86,6 +87,7 @@ export function failoverPage(state, failovers) {
   return [
     h("header", {}, h("h1", {}, "Failovers"), h("span.muted", {}, source)),
     names && h("p.banner.warn", {}, `Timelines may be incomplete: SENTINEL HISTORY is not available from ${names}.`),
+    state.layout === "cluster" && h("p.banner.off", {}, "Failovers that happened while this console was not running are missing."),
     ...(panels.length ? panels : [h("p.panel.empty", {}, nothing)]),
   ];
 }

@@ -39,4 +39,4 @@ export const dateTime = (time) =>
  * @param {State} state
  * @param {string} address
  */
-export const nameOf = (state, address) => state.members[address]?.process?.name ?? address;
+export const nameOf = (state, address) => state.members[address]?.name ?? address;

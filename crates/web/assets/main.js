@@ -8,8 +8,8 @@ import { badge, byId, h, render, say } from "./dom.js";
 import { failoverPage } from "./failovers.js";
 import { hotKeysPage, loadHotKeys } from "./hotkeys.js";
 import { health, overview } from "./overview.js";
-import { doctorPage, slowLogPage } from "./reports.js";
-import { settingsPage } from "./settings.js";
+import { doctorPage, forgetCheckup, slowLogPage } from "./reports.js";
+import { forgetSettings, settingsPage } from "./settings.js";
 
 /** @import {Failover, State} from "./api.js" */
 
@@ -20,6 +20,8 @@ let failovers = [];
 /** @type {import("./reports.js").SlowLog | undefined} */
 let slowLog;
 let problem = "";
+/** The page and the health that were drawn last. What Doctor and Settings have read is outdated when either changes. */
+let situation = "";
 
 /**
  * While a page is open, its `load` runs once a second.
@@ -28,14 +30,14 @@ let problem = "";
 const PAGES = [
   { hash: "#overview", title: "Overview", load: loadCharts, content: (state) => overview(state, failovers, draw) },
   { hash: "#failovers", title: "Failovers", content: (state) => failoverPage(state, failovers) },
-  { hash: "#data", title: "Data", load: loadData, content: (state) => dataPage(state, draw) },
+  { hash: "#data", title: "Data", load: loadData, content: (state) => dataPage(state) },
   { hash: "#hotkeys", title: "Hot keys", load: loadHotKeys, content: (state) => hotKeysPage(state, draw) },
   { hash: "#settings", title: "Settings", content: (state) => settingsPage(state, draw) },
   { hash: "#slowlog", title: "Slow log", load: async () => (slowLog = await call("slowlog")), content: (state) => slowLogPage(state, slowLog) },
   { hash: "#doctor", title: "Doctor", content: () => doctorPage(draw) },
 ];
 
-const currentPage = () => PAGES.find(({ hash }) => hash === location.hash) ?? PAGES[0];
+const currentPage = () => PAGES.find(({ hash }) => hash === location.hash.split("/")[0]) ?? PAGES[0];
 
 function draw() {
   say("problem", problem && `${problem}${state ? " This is the last known state." : ""} Retrying…`);
@@ -43,6 +45,8 @@ function draw() {
   if (!state) return ["tabs", "account", "page"].forEach((id) => byId(id).replaceChildren());
   const page = currentPage();
   const [tone, word] = problem ? ["", "Disconnected"] : health(state);
+  if (situation !== `${page.hash} ${word}`) [forgetCheckup, forgetSettings].forEach((forget) => forget());
+  situation = `${page.hash} ${word}`;
   document.title = `${word} · Redoubt console`;
   render(byId("tabs"), PAGES.map((one) => h("a", { href: one.hash, "aria-current": one === page && "page" }, one.title)));
   render(byId("account"), [
@@ -91,5 +95,9 @@ function showLogin(why) {
   };
 }
 
-addEventListener("hashchange", draw);
+addEventListener("hashchange", () => {
+  draw();
+  // The next poll reports a failure.
+  if (state) currentPage().load?.().then(draw, () => {});
+});
 poll();

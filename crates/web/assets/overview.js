@@ -34,7 +34,8 @@ function modeOf(state, group) {
   return {
     name: isSync ? "sync" : live.length ? "async" : "",
     tone: isBlocked ? "bad" : reason || info.sync_state === "degraded" ? "warn" : isSync ? "good" : "",
-    copies: isSync && (info.sync_copies ?? view["sync-copies"]),
+    // Without a master, the last record counts copies that may be gone.
+    copies: isSync && hasMaster && (info.sync_copies ?? view["sync-copies"]),
     minimum: info.sync_min_copies,
     pending: info.replication_mode_pending,
     lossEpoch: Number(info.sync_possible_loss_epoch),
@@ -48,7 +49,8 @@ function modeOf(state, group) {
 const BANNERS = { failure: "p.banner.bad", warning: "p.banner.warn", note: "p.banner.off" };
 
 /** @param {Status | null} status */
-const findingBanners = (status) => (status?.findings ?? []).map(({ level, text }) => h(BANNERS[level], {}, text));
+const findingBanners = (status) =>
+  (status?.findings ?? []).map(({ level, code, text }) => h(BANNERS[code === "out-of-memory" ? "warning" : level], {}, text));
 
 /**
  * @param {State} state
@@ -74,21 +76,39 @@ function lastCopyBanner(state, group) {
   return h("p.banner.warn", {}, h("b", {}, headline), ` If ${nameOf(state, group.master)} fails, ${stake}.`);
 }
 
+/** @param {import("./api.js").Member | undefined} member */
+const isFull = (member) =>
+  member?.info.maxmemory_policy === "noeviction" && +member.info.maxmemory > 0 && +member.info.used_memory >= +member.info.maxmemory;
+
 /**
- * The tone and word for the whole deployment.
+ * The tone and word for the whole deployment. For `redoubt node` that is the verdict, unless the console lacks a report to show.
  * @param {State} state
  */
 export function health(state) {
+  const verdicts = [state, ...state.groups].flatMap(({ status }) => status ?? []);
+  if (!verdicts.length) return separateHealth(state);
+  if (verdicts.some((status) => status.state === "blocked")) return ["bad", "Writes blocked"];
+  if (verdicts.some((status) => status.findings.some(({ code }) => code === "out-of-memory"))) return ["warn", "Out of memory"];
+  if (verdicts.some((status) => status.state === "degraded")) return ["warn", "Degraded"];
+  const isSilent = (/** @type {string} */ node) => trouble(state.members[node]) && !state.members[node]?.is_denied;
+  const isMachine = (/** @type {string} */ node) => state.members[node]?.machine && state.members[node].info.sync_reason !== "standby";
+  const awaited = servingGroups(state).flatMap((group) => group.nodes.filter((node) => node === group.master || isMachine(node)));
+  return awaited.some(isSilent) ? ["warn", "Not answering"] : ["good", "Healthy"];
+}
+
+/**
+ * The same for separate servers, which publish no verdict.
+ * @param {State} state
+ */
+function separateHealth(state) {
   const serving = servingGroups(state);
   const masters = serving.map((group) => state.members[group.master]);
   if (masters.some((master) => trouble(master) && !master?.is_denied)) return ["bad", "Master unavailable"];
   if (state.layout === "cluster" && slotCount(serving) < SLOTS) return ["bad", "Slots unassigned"];
   if (masters.some((master) => master?.info.cluster_state === "fail")) return ["bad", "Cluster down"];
-  const verdicts = [state, ...state.groups].map(({ status }) => status?.state);
-  const unjudged = state.groups.filter((group) => !state.status && !group.status);
-  const isBlocked = unjudged.some((group) => serving.includes(group) && modeOf(state, group).tone === "bad");
-  if (isBlocked || verdicts.includes("blocked")) return ["bad", "Writes blocked"];
-  const isDegraded = verdicts.includes("degraded") || unjudged.some(
+  if (serving.some((group) => modeOf(state, group).tone === "bad")) return ["bad", "Writes blocked"];
+  if (masters.some(isFull)) return ["warn", "Out of memory"];
+  const isDegraded = state.groups.some(
     (group) =>
       trouble(state.members[group.master]) ||
       state.members[group.master]?.follows ||

@@ -14,6 +14,8 @@ const GRADES = { broken: "bad", risk: "warn", advice: "" };
 /** @type {{time?: number, findings?: Finding[], error?: string} | undefined} Has no time while it runs. */
 let checkup;
 
+export const forgetCheckup = () => (checkup = undefined);
+
 /**
  * One banner for each error, with the nodes that gave it.
  * @param {State} state
@@ -51,12 +53,13 @@ export function slowLogPage(state, log) {
 /** @param {() => void} redraw */
 export function doctorPage(redraw) {
   const run = async () => {
-    checkup = {};
+    // If a newer check has replaced this one by the time of its answer, nobody reads it.
+    const own = (checkup = {});
     queueMicrotask(redraw);
     try {
-      checkup = { findings: await call("doctor", {}), time: Date.now() };
+      Object.assign(own, { findings: await call("doctor", {}), time: Date.now() });
     } catch (error) {
-      checkup = { error: messageOf(error), time: Date.now() };
+      Object.assign(own, { error: messageOf(error), time: Date.now() });
     }
     redraw();
   };

@@ -27,6 +27,8 @@ const MAIN = [
 /** @type {{time?: number, settings?: {users: Table, directives: Table}, error?: string} | undefined} Has no time while it runs. */
 let reading;
 
+export const forgetSettings = () => (reading = undefined);
+
 /**
  * Compares each node with its master, and a shard's master with the first shard's.
  * @param {State} state
@@ -74,12 +76,12 @@ function row(state, source, name, tone) {
  */
 export function settingsPage(state, redraw) {
   const load = async () => {
-    reading = { settings: reading?.settings };
+    const own = (reading = { settings: reading?.settings });
     queueMicrotask(redraw);
     try {
-      reading = { settings: await call("settings"), time: Date.now() };
+      Object.assign(own, { settings: await call("settings"), time: Date.now() });
     } catch (error) {
-      reading = { error: messageOf(error), time: Date.now() };
+      Object.assign(own, { settings: undefined, error: messageOf(error), time: Date.now() });
     }
     redraw();
   };

@@ -13,20 +13,28 @@ const BUS_OFFSET: u16 = 10_000;
 
 /// Everything that is wrong with a group, worst first.
 pub fn findings(group: &Group) -> Vec<Finding> {
-    let mut found = Found(super::reported::findings(group));
-    found.0.extend(super::sync::findings(group));
+    // The verdict has the rules and remedies for machines. Those for separate servers would contradict it.
+    let is_separate = super::verdict::covering(group).is_none();
+    let mut found = Found(super::verdict::findings(group));
+    if is_separate {
+        found.0.extend(super::reported::findings(group));
+        found.0.extend(super::sync::findings(group));
+    }
+    found.0.extend(super::sync::slow_detection(group));
     found.0.extend(super::backup::finding(group));
     found.0.extend(super::backup::gaps(group, &found.0));
     found.0.extend(super::settings::findings(group));
     reachability(group, &mut found);
-    masters(group, &mut found);
-    replication(group, &mut found);
-    quorum(group, &mut found);
-    places(group, &mut found);
-    group.placement_risks.iter().for_each(|risk| found.add(Grade::Advice, risk));
-    closed_to_others(group, &mut found);
+    if is_separate {
+        masters(group, &mut found);
+        replication(group, &mut found);
+        quorum(group, &mut found);
+        places(group, &mut found);
+        group.placement_risks.iter().for_each(|risk| found.add(Grade::Advice, risk));
+        closed_to_others(group, &mut found);
+        strangers(group, &mut found);
+    }
     safety(group, &mut found);
-    strangers(group, &mut found);
     found.0.extend(asked(group).flat_map(|node| node.unsupported.findings(&node.addr)));
     found.0.extend(asked(group).flat_map(|node| node.queues.findings(&node.addr)));
     found.0.sort_by_key(|finding| std::cmp::Reverse(finding.grade));
@@ -481,8 +489,7 @@ fn safety(group: &Group, found: &mut Found) {
             }
         }
         // A machine of `redoubt node` keeps its role in its directory.
-        let is_machine =
-            node.config.get("masteruser").is_some_and(|it| it.starts_with("__member-"));
+        let is_machine = node.info.has("group_state");
         if node.info.0.0.get("config_file").is_some_and(String::is_empty)
             && !group.sentinels.is_empty()
             && !is_machine

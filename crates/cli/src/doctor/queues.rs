@@ -1,18 +1,18 @@
-//! Finds job queues that a node may evict, and reply lists that Celery has left behind.
+//! Finds job queues that a node may evict, and lists that Celery has left behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::plural;
 
 use queues::remote::{Connection, Pass, Refused, Remote};
-use queues::{Detector, Library, REPLY_LIST_PATTERN};
+use queues::{Detector, EVENT_LIST_PATTERN, Library, REPLY_LIST_PATTERN};
 use resp::Value;
 use topology::{Address, Failure, Link, items, text};
 
 use super::facts::{Finding, Grade, NodeFacts};
 
 const STEP_KEYS: usize = 1000;
-/// A reply list that is in use is empty again long before this.
+/// A list of replies or events that is in use is empty again long before this.
 const REPLY_WAIT: Duration = Duration::from_millis(500);
 /// Per database, so many of them are looked at again.
 const REPLIES_CHECKED: usize = 100;
@@ -22,8 +22,8 @@ const REPLIES_CHECKED: usize = 100;
 pub struct QueueFacts {
     /// By evictable database and library. It is a risk if a default name proves that the keys are the library's.
     evictable: BTreeMap<(u32, Library), Grade>,
-    /// The number of orphaned reply lists, by database.
-    orphans: BTreeMap<u32, usize>,
+    /// The number of orphaned lists, by database and pattern.
+    orphans: BTreeMap<(u32, &'static str), usize>,
 }
 
 struct Asker<'a>(&'a mut Link);
@@ -120,14 +120,15 @@ impl Search<'_> {
     }
 
     fn orphans(&self, asker: &mut Asker<'_>, facts: &mut QueueFacts) -> Result<(), Failure> {
-        let (mut cursor, mut found) = (0, BTreeMap::<u32, BTreeSet<Vec<u8>>>::new());
+        let (mut cursor, mut found) = (0, BTreeMap::<_, BTreeSet<Vec<u8>>>::new());
         for _ in 0..self.steps {
-            let names = asker.scan(
-                &mut cursor,
-                &["MATCH", REPLY_LIST_PATTERN, "COUNT", &STEP_KEYS.to_string()],
-            )?;
-            for stored in names.into_iter().filter(|name| queues::is_reply_list(name)) {
-                found.entry(self.locate(&stored).0).or_default().insert(stored);
+            let names = asker
+                .scan(&mut cursor, &["MATCH", "*celery[.e]*", "COUNT", &STEP_KEYS.to_string()])?;
+            for stored in names {
+                let patterns = [REPLY_LIST_PATTERN, EVENT_LIST_PATTERN];
+                if let Some(pattern) = patterns.iter().find(|it| queues::is_list_of(it, &stored)) {
+                    found.entry((self.locate(&stored).0, *pattern)).or_default().insert(stored);
+                }
             }
             if cursor == 0 {
                 break;
@@ -136,12 +137,12 @@ impl Search<'_> {
         if !found.is_empty() {
             std::thread::sleep(REPLY_WAIT);
         }
-        for (db, names) in found {
+        for (place, names) in found {
             let commands = names.iter().take(REPLIES_CHECKED).map(|name| vec![&b"PTTL"[..], name]);
             let ttls = asker.all(&commands.collect::<Vec<_>>())?;
             let lasting = ttls.iter().filter(|ttl| ttl.as_i64() == Some(-1)).count();
             if lasting > 0 {
-                facts.orphans.insert(db, names.len() - (ttls.len() - lasting));
+                facts.orphans.insert(place, names.len() - (ttls.len() - lasting));
             }
         }
         Ok(())
@@ -160,14 +161,25 @@ impl QueueFacts {
                 if *library == Library::Other { "queue" } else { library.title() }
             ),
         });
-        let orphans = self.orphans.iter().map(|(db, &count)| Finding {
-            grade: Grade::Advice,
-            text: format!(
-                "The node at {addr} has {} ({REPLY_LIST_PATTERN}) in database {db}. A `celery \
-                 inspect` or `celery control` that is killed, as by a probe's timeout, leaves one, and it never expires. Give the \
-                 probe more time, and delete the lists: see \"Orphaned reply lists\" in the manual's page on job queues.",
-                plural(count, "orphaned Celery reply list")
-            ),
+        let orphans = self.orphans.iter().map(|(&(db, pattern), &count)| {
+            let (noun, cause) = match pattern {
+                REPLY_LIST_PATTERN => (
+                    "orphaned Celery reply list",
+                    "A `celery inspect` or `celery control` that is killed, as by a probe's timeout, leaves one, and it never \
+                     expires. Give the probe more time, and delete the lists",
+                ),
+                _ => (
+                    "orphaned Celery event list",
+                    "A monitor such as Flower that is killed leaves one, and it grows with every event. Delete the lists and \
+                     their bindings",
+                ),
+            };
+            let text = format!(
+                "The node at {addr} has {} ({pattern}) in database {db}. {cause}: see \"Orphaned lists\" in the manual's page \
+                 on job queues.",
+                plural(count, noun)
+            );
+            Finding { grade: Grade::Advice, text }
         });
         evictable.chain(orphans).collect()
     }

@@ -45,7 +45,7 @@ const NODE_FIELDS: &[(&str, &str)] = &[
 
 /// One finding for each such field.
 pub fn findings(group: &Group) -> Vec<Finding> {
-    let mut found = super::verdict::findings(group);
+    let mut found = Vec::new();
     for sentinel in &group.sentinels {
         for entry in sentinel.view.instances() {
             for &(name, grade, what, remedy) in ENTRY_FIELDS {

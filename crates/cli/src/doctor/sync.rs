@@ -79,12 +79,11 @@ pub fn findings(group: &Group) -> Vec<Finding> {
             add(Grade::Risk, "sentinel", &sentinel.addr, what);
         }
     }
-    found.extend(slow_detection(group));
     found
 }
 
 /// A router can hide a failover only from a client that waits for it.
-fn slow_detection(group: &Group) -> Option<Finding> {
+pub fn slow_detection(group: &Group) -> Option<Finding> {
     let node = group.nodes.iter().find(|node| !node.field("replay_sessions").is_empty())?;
     let (name, ms): (_, u64) = if node.cluster.is_empty() {
         let name = "down-after-milliseconds";

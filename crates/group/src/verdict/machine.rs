@@ -3,6 +3,7 @@
 use super::{Finding, State, Status, disks};
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Card, Code, Machine, Vitals, show_id};
+use membership::{Reason, Trouble};
 
 /// A clock that differs from most others by more is wrong.
 pub(crate) const CLOCK_SECS: u64 = 5;
@@ -43,8 +44,14 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
         return vec![Finding::failure(Code::Absent, &text).about(machine)];
     };
     let vitals = &health.vitals;
-    let no_copy =
-        |why| Finding::failure(Code::NoCopy, &format!("does not count as a copy: {why}."));
+    let no_copy = |why| {
+        let Trouble { reason, detail, remedy } = &health.trouble;
+        let text = match *reason == Reason::NotMember && why == reason.as_str() {
+            true => format!("does not count as a copy ({why}). {detail} {remedy}"),
+            false => format!("does not count as a copy: {why}."),
+        };
+        Finding::failure(Code::NoCopy, &text)
+    };
     let left_out =
         || set.is_left_out(card).then_some("the master has removed it from the in-sync set");
     let mut found = Vec::from_iter(health.why_no_copy().or_else(left_out).map(no_copy));

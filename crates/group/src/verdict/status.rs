@@ -126,6 +126,48 @@ pub struct Status {
     /// The machines of the standby site. Only the metrics carry it.
     #[serde(skip)]
     pub standbys: Vec<StandbyStatus>,
+    /// Where the machines are. A machine of 0.5.0 does not publish that.
+    #[serde(skip)]
+    pub addresses: Vec<Ports>,
+}
+
+/// The addresses of one machine, each as `host:port`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ports {
+    /// Its client port, by which the findings name it.
+    pub name: String,
+    /// Its data node.
+    pub node: String,
+    /// Its sentinel.
+    pub sentinel: String,
+}
+
+impl Ports {
+    pub(super) fn of(machine: &Machine) -> Ports {
+        let [name, node, sentinel] = [machine.port, machine.data_port, machine.sentinel_port]
+            .map(|port| stdx::show_host_port(&machine.host, port));
+        Ports { name, node, sentinel }
+    }
+
+    /// Whether its data node or sentinel is at this address. IPv6 addresses may lack their brackets.
+    pub fn has(&self, address: &str) -> bool {
+        let bare = |text: &str| text.replace(['[', ']'], "");
+        [&self.node, &self.sentinel].into_iter().any(|it| bare(it) == bare(address))
+    }
+
+    fn parse(text: &str) -> Option<Ports> {
+        let [name, node, sentinel] = <[&str; 3]>::try_from(Vec::from_iter(text.split('/'))).ok()?;
+        let host = name.rsplit_once(':')?.0;
+        let (node, sentinel) = (format!("{host}:{node}"), format!("{host}:{sentinel}"));
+        Some(Ports { name: name.into(), node, sentinel })
+    }
+
+    /// Such as `10.0.0.1:6379/6380/26379`.
+    fn show(&self) -> String {
+        let [node, sentinel] =
+            [&self.node, &self.sentinel].map(|it| it.rsplit(':').next().unwrap_or_default());
+        format!("{}/{node}/{sentinel}", self.name)
+    }
 }
 
 /// One machine of the standby site.
@@ -141,6 +183,7 @@ pub struct StandbyStatus {
 
 const STATE: &str = "group-state";
 const MACHINES: &str = "group-machines";
+const ADDRESSES: &str = "group-addresses";
 const LISTS: [(&str, Severity); 3] = [
     ("group-failures", Severity::Failure),
     ("group-warnings", Severity::Warning),
@@ -174,6 +217,7 @@ impl Status {
             let found = found.map(|it| it.replace('\t', " "));
             fields.push((name, Vec::from_iter(found).join("\t")));
         }
+        fields.push((ADDRESSES, Vec::from_iter(self.addresses.iter().map(Ports::show)).join(" ")));
         fields
     }
 
@@ -192,6 +236,9 @@ impl Status {
             state: known.unwrap_or(State::Degraded),
             machines: get(MACHINES).and_then(|it| it.parse().ok()).unwrap_or(0),
             findings: findings.collect(),
+            addresses: (get(ADDRESSES).into_iter())
+                .flat_map(|list| list.split(' ').filter_map(Ports::parse))
+                .collect(),
             ..Status::default()
         })
     }

@@ -21,24 +21,26 @@ pub struct Site {
 impl State {
     /// See [`Site::has_other`].
     pub fn has_other_site(&self) -> bool {
-        lock(&self.sync.site).has_other
+        lock(&self.sync.site).as_ref().is_some_and(|site| site.has_other)
     }
 }
 
 impl Ha<'_> {
     /// Call it before the node takes part in its group, and at each change.
     pub fn set_site(&self, site: Site) {
-        if std::mem::replace(&mut *lock(&self.sync.site), site.clone()) != site {
+        if lock(&self.sync.site).replace(site.clone()) != Some(site) {
             self.wake_sync();
         }
     }
 
     pub(super) fn site_facts(&self) -> SiteFacts {
-        let Site { name, is_switch_target, .. } = lock(&self.sync.site).clone();
+        let site = lock(&self.sync.site).clone();
+        let is_machine = site.is_some();
+        let Site { name, is_switch_target, .. } = site.unwrap_or_default();
         let state = self.repl.link.lock().link_state();
         let is_receiving = matches!(state, LinkState::Sync | LinkState::Connected);
         let master = self.role.ask(|role| role.master().map(|at| (at.host.clone(), at.port)));
-        SiteFacts { name, is_switch_target, upstream: master.filter(|_| is_receiving) }
+        SiteFacts { name, is_machine, is_switch_target, upstream: master.filter(|_| is_receiving) }
     }
 
     /// The tenure whose stream this replica passes on to its neighbours in the standby site.

@@ -6,11 +6,13 @@
 use super::Agent;
 use crate::{Member, Poll, Reason, Record, Summary, Trouble};
 
-/// What only a group with sites needs.
+/// What only the node of a machine needs.
 #[derive(Clone, Debug, Default)]
 pub struct SiteFacts {
     /// See [`Member::site`].
     pub name: String,
+    /// This node is part of a machine, whose operators use `redoubt group`.
+    pub is_machine: bool,
     /// An operator is about to make this node the master, so it asks to be a member although it is in the standby site.
     pub is_switch_target: bool,
     /// The node from which it is getting the stream or a full sync.

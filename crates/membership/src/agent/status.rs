@@ -88,6 +88,17 @@ impl Agent {
 
     /// What keeps this node from serving, from being a member, or from changing the mode.
     pub fn trouble(&self) -> Option<Trouble> {
+        let mut trouble = self.own_trouble()?;
+        // A blocked machine refuses the commands that help a separate node, and only its verdict knows the other machines.
+        if self.facts.site.is_machine
+            && !matches!(trouble.reason, Reason::NotMember | Reason::DiskError | Reason::Standby)
+        {
+            trouble.remedy = "`redoubt group status` shows what to do.".into();
+        }
+        Some(trouble)
+    }
+
+    fn own_trouble(&self) -> Option<Trouble> {
         let trouble = match self.record() {
             Some(_) if self.survivor().is_some() || self.facts.usurper.is_some() => {
                 return self.why_split();

@@ -57,8 +57,8 @@ pub const TABLES: &[&[&Command<NodeFn>]] = &[
     migrate::TABLE,
 ];
 
-/// The version of Redis whose behaviour clients may expect.
-pub const REDIS_VERSION: &str = "7.4.0";
+/// The newest version of Redis whose core commands all work here. Version 8.8 has added arrays.
+pub const REDIS_VERSION: &str = "8.6.0";
 
 /// The reply to `… HELP`: a head, the lines, and HELP itself. Source: redis 7.0 `addReplyHelp`.
 pub(crate) fn help(reply: &mut resp::Reply, command: &str, lines: &[&str]) {

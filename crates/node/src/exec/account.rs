@@ -73,7 +73,7 @@ impl Node {
         if !matches!(session.blocked_on(), Some(BlockedOn::Keys(_))) {
             self.log_if_notable(worker, session, command, args, (usec, reply_bytes));
             if self.base.hot_keys.is_running() {
-                self.charge_keys(worker, command, args, (usec, reply_bytes));
+                self.charge_keys(worker, session, command, args, (usec, reply_bytes));
             }
         }
         let config = &worker.settings.config;
@@ -110,7 +110,7 @@ impl Node {
             self.log_if_notable(worker, session, command, &args, took);
             let has_timed_out = matches!(answer, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
             if self.base.hot_keys.is_running() && !has_timed_out {
-                self.charge_keys(worker, command, &args, took);
+                self.charge_keys(worker, session, command, &args, took);
             }
         }
     }
@@ -197,10 +197,14 @@ impl Node {
     fn charge_keys(
         &self,
         worker: &mut Worker,
+        session: &Session,
         command: CommandRef,
         args: &Args<'_>,
         (usec, reply_bytes): (u64, usize),
     ) {
+        if lock(&session.info.names).name == stdx::CONSOLE_CLIENT {
+            return;
+        }
         let found = keys_of(command.spec, args).unwrap_or_default();
         let found = found.iter().filter(|(_, flags)| !flags.contains(KeyFlags::NOT_KEY));
         let keys: smallvec::SmallVec<[&[u8]; 4]> = found.map(|&(at, _)| args.at(at)).collect();

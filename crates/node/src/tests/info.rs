@@ -318,7 +318,7 @@ fn clients_and_memory() {
     }
     let text = kit.text("info server");
     for field in [
-        "redis_version:7.4.0".to_string(),
+        "redis_version:8.6.0".to_string(),
         format!("redoubt_version:{}", env!("CARGO_PKG_VERSION")),
         "redis_mode:standalone".into(),
         "process_id:4711".into(),

@@ -185,7 +185,7 @@ fn what_is_not_here() {
         ("exec", "-EXECABORT Transaction discarded because of previous errors."),
         ("lolwut version abc", "-ERR value is not an integer or out of range"),
     ]);
-    assert!(kit.text("lolwut version 5 1 2").contains("Redis ver. 7.4.0\n"));
+    assert!(kit.text("lolwut version 5 1 2").contains("Redis ver. 8.6.0\n"));
     for container in ["client", "command", "debug", "memory", "latency", "slowlog", "module"] {
         let help = kit.value(&format!("{container} help"));
         let first = help.as_array().and_then(|lines| lines[0].as_str().map(str::to_string));

@@ -560,7 +560,7 @@ fn write_aux<W: Write>(
     aof_base: Option<Link>,
 ) -> io::Result<()> {
     let now = node.base.now();
-    stream.aux(b"redis-ver", node::command::REDIS_VERSION.as_bytes())?;
+    stream.aux(b"redis-ver", keyspace::LogOrigin::OWN_VERSION)?;
     stream.aux_int(b"redis-bits", 64)?;
     stream.aux_int(b"ctime", now.unix().secs())?;
     stream.aux_int(b"used-mem", node.base.host.used_memory() as i64)?;

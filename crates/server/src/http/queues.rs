@@ -42,6 +42,10 @@ pub fn metrics(node: &Node, user: &[u8], shard: &str, out: &mut Metrics) {
         out.gauge("redoubt_queue_waiting_jobs", help, &labels, reading.waiting as f64);
         let help = "Idle workers that are blocked on the queue.";
         out.gauge("redoubt_queue_blocked_workers", help, &labels, *workers as f64);
+        if let Some(position) = reading.position {
+            let help = "A number that changes whenever a stream's group reads.";
+            out.gauge("redoubt_queue_stream_position", help, &labels, position as f64);
+        }
         if let Some(age) = reading.age(now) {
             let help = "How long the oldest job has waited.";
             out.gauge("redoubt_queue_oldest_job_age_seconds", help, &labels, age);

@@ -2,7 +2,7 @@
 
 use resp::Value;
 use serde::Deserialize;
-use topology::{Failure, Kind, Record, is_denial, text};
+use topology::{Address, Failure, Kind, Record, is_denial, text};
 
 use super::overview::{Group, Layout, Overview};
 use super::session::Session;
@@ -14,7 +14,7 @@ pub struct Switchover {
     group: String,
     /// The master that the user saw when confirming.
     master: String,
-    /// In a cluster, the replica to promote.
+    /// The replica to promote. Separate sentinels choose it themselves.
     replica: Option<String>,
 }
 
@@ -54,13 +54,16 @@ pub fn switch_over(watch: &Watch, members: &Members, order: &Switchover) -> Resu
     let overview = Overview::new(members);
     let is_meant = |group: &&Group| group.name == order.group && group.master == order.master;
     let group = overview.groups.iter().find(is_meant).ok_or_else(master_changed)?;
+    let is_replica = |it: &&String| group.nodes.contains(*it) && **it != group.master;
+    let replica = order.replica.as_ref().filter(is_replica);
+    let no_replica = || Error::Conflict("That is not a replica of this master.".into());
     if overview.layout == Layout::Cluster {
-        let is_replica =
-            |address: &&String| group.nodes.contains(*address) && **address != group.master;
-        let replica = order.replica.as_ref().filter(is_replica);
-        let replica = replica
-            .ok_or_else(|| Error::Conflict("That is not a replica of this shard.".into()))?;
-        watch.connect(replica)?.require(&["CLUSTER", "FAILOVER"])?;
+        watch.connect(replica.ok_or_else(no_replica)?)?.require(&["CLUSTER", "FAILOVER"])?;
+    } else if group.status.is_some() && order.replica.is_some() {
+        // A machine's Sentinel port obeys only administrators, but `+failover` can be given to anybody.
+        let to: Address = replica.and_then(|it| it.parse().ok()).ok_or_else(no_replica)?;
+        let words = ["FAILOVER", "TO", &to.host, &to.port.to_string(), "TIMEOUT", "5000"];
+        watch.connect(&group.master)?.require(&words)?;
     } else {
         ask_sentinels(watch, members, group)?;
     }

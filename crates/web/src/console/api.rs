@@ -12,13 +12,13 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use topology::Failure;
+use topology::{Failure, Kind};
 
 use super::data::Focus;
 use super::overview::{self, Overview};
 use super::routers::Routers;
 use super::session::{Credentials, Session, Sessions};
-use super::watch::{MEMBERS_MAX, Member, Members};
+use super::watch::{MEMBERS_MAX, Members};
 use super::{Error, actions, history, hot_keys, lock, settings, unix_ms};
 use crate::Peer;
 use crate::serve::Pool;
@@ -166,24 +166,21 @@ struct ChartQuery {
 
 async fn charts(caller: Caller, Query(query): Query<ChartQuery>) -> Reply {
     let work = move |session: &Session, members: &Members| {
+        // A login that only a sentinel has accepted may lack INFO on the data nodes.
+        let may_see =
+            members.values().any(|it| it.who.kind == Some(Kind::Node) && it.has_answered());
         let is_chosen = |node: &str| {
             let failure = members.get(node).and_then(|member| member.failure.as_ref());
-            (query.node.is_empty() || query.node == node)
+            may_see
+                && (query.node.is_empty() || query.node == node)
                 && !matches!(
                     failure,
                     Some(Failure::Denied(_) | Failure::Untrusted | Failure::Unproven)
                 )
         };
         let after = unix_ms() - 60_000 * i64::from(query.minutes);
-        // The copies of the data count once.
-        let holds_data = |member: &Member| {
-            let info = &member.report.info;
-            member.is_up() && info.is_master() && info.get("group_shard") != "0"
-        };
-        let has_memory =
-            |node: &str| !query.node.is_empty() || members.get(node).is_some_and(holds_data);
         let history = &session.watch.target.history;
-        Ok(json!(history.series(|series| series.chart(after, is_chosen, has_memory))))
+        Ok(json!(history.series(|series| series.chart(after, is_chosen, !query.node.is_empty()))))
     };
     caller.run(work).await
 }

@@ -217,13 +217,7 @@ impl Survey {
         let attempt = || {
             let (mut link, selected) = match self.links.remove(address) {
                 Some(link) => link,
-                None => {
-                    let mut link = watch.connect(address)?;
-                    if scan.is_cluster {
-                        link.client.call(&topology::spread::WALK_EVERYTHING)?;
-                    }
-                    (link, 0)
-                }
+                None => (watch.connect(address)?, 0),
             };
             if selected != *db {
                 link.require(&["SELECT", &db.to_string()])?;

@@ -156,10 +156,11 @@ mod tests {
         fs::create_dir_all(&dir).unwrap();
         let (path, now) = (dir.join(FILE_NAME), unix_ms());
         let points =
-            |history: &History| history.series(|series| series.chart(0, |_| true, |_| true).len());
+            |history: &History| history.series(|series| series.chart(0, |_| true, true).len());
         let history = History::open(&dir);
-        history
-            .series(|series| series.push(now - 5000, [("a:1".into(), Sample::default())].into()));
+        history.series(|series| {
+            series.push(now - 5000, [("a:1".into(), Sample::default())].into(), [].into())
+        });
         history.save();
         let (good, reopened) = (fs::read(&path).unwrap(), History::open(&dir));
         assert_eq!((points(&reopened), reopened.problem()), (1, None));

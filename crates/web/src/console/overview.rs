@@ -8,9 +8,9 @@ use serde::Serialize;
 
 use topology::{Address, ClusterNode, Failure, Instance, Kind, Record, Trust, View};
 
-use super::Process;
 use super::timeline::{self, Failover};
-use super::watch::{Member, Members};
+use super::watch::{Member, Members, name_of};
+use super::{Process, unix_ms};
 
 const FAILOVERS_MAX: usize = 50;
 /// The INFO fields that the page uses, by prefix.
@@ -90,9 +90,14 @@ pub struct SentinelView {
 
 #[derive(Serialize)]
 struct Summary {
+    name: String,
+    machine: Option<String>,
     is_sentinel: bool,
     error: Option<String>,
     is_denied: bool,
+    is_late: bool,
+    /// Another port of its machine answers.
+    is_machine_up: bool,
     process: Option<Process>,
     time: i64,
     info: Record,
@@ -107,6 +112,7 @@ struct Summary {
 pub struct Directory<'a> {
     members: &'a Members,
     by_run_id: BTreeMap<&'a str, &'a String>,
+    now: i64,
 }
 
 impl<'a> Directory<'a> {
@@ -129,7 +135,7 @@ impl<'a> Directory<'a> {
         });
         let by_run_id =
             ranked.iter().map(|(address, member)| (member.report.info.get("run_id"), *address));
-        Directory { members, by_run_id: by_run_id.collect() }
+        Directory { members, by_run_id: by_run_id.collect(), now: unix_ms() }
     }
 
     fn canonical(&self, address: &str) -> String {
@@ -156,21 +162,26 @@ impl<'a> Directory<'a> {
         groups
     }
 
+    /// Whether its report is that of the last polls.
+    fn is_current(&self, member: &Member) -> bool {
+        member.is_up() && !member.is_late(self.now)
+    }
+
     fn upstream(&self, address: &str) -> Option<String> {
         Some(self.name(self.members.get(address)?.report.info.upstream()?))
     }
 
     fn sentinel_group(&self, name: &str, views: &[(&String, &Member, &View)]) -> Group {
         let address = |entry: &Instance| self.name(entry.address());
-        let any_is_up = views.iter().any(|(_, member, _)| member.is_up());
-        let current = views.iter().filter(|(_, member, _)| member.is_up() == any_is_up);
+        let any_is_up = views.iter().any(|(_, member, _)| self.is_current(member));
+        let current = views.iter().filter(|(_, member, _)| self.is_current(member) == any_is_up);
         let current = current.map(|(_, _, view)| *view);
         let newest = current.clone().max_by_key(|view| view.master.config_epoch());
         let peers = current.clone().flat_map(|view| &view.sentinels).map(address);
         let sentinels: BTreeSet<_> =
             peers.chain(views.iter().map(|(own, ..)| (*own).clone())).collect();
         let views = sentinels.into_iter().map(|sentinel| {
-            let member = self.members.get(&sentinel).filter(|member| member.is_up());
+            let member = self.members.get(&sentinel).filter(|member| self.is_current(member));
             let view = member.and_then(|member| member.report.view(name));
             let entries = view.into_iter().flat_map(View::instances);
             SentinelView {
@@ -203,7 +214,7 @@ impl<'a> Directory<'a> {
             let table = member.report.cluster.iter();
             let replicas = table.clone().filter(|node| node.master.is_some()).count();
             (
-                member.is_up(),
+                self.is_current(member),
                 table.clone().map(|node| node.config_epoch).max(),
                 table.len(),
                 replicas,
@@ -319,7 +330,12 @@ impl<'a> Directory<'a> {
         };
         let is_shown = |name: &String| SHOWN_FIELDS.iter().any(|prefix| name.starts_with(prefix));
         let failure = member.failure.as_ref();
+        let is_beside = |other: &Member| other.machine == member.machine && self.is_current(other);
         Summary {
+            name: name_of(self.members, address),
+            machine: member.machine.clone(),
+            is_late: member.is_late(self.now),
+            is_machine_up: member.machine.is_some() && self.members.values().any(is_beside),
             is_sentinel: member.who.kind == Some(Kind::Sentinel),
             error: (!member.is_up())
                 .then(|| failure.map_or("no answer".into(), Failure::to_string)),
@@ -352,10 +368,8 @@ impl Overview {
             (Layout::Replication, Vec::new(), "Replication")
         };
         directory.add_remaining(&mut groups, remaining);
-        let answering = members.values().filter(|member| member.is_up() && views.is_empty());
-        let status = Status::best_informed(
-            answering.filter_map(|it| Status::from_fields(&it.report.info.0.0)),
-        );
+        let answering = members.values().filter(|it| directory.is_current(it) && views.is_empty());
+        let status = Status::best_informed(answering.filter_map(Member::verdict));
         let members = directory
             .distinct()
             .map(|(address, member)| (address.clone(), directory.summary(address, member)));
@@ -381,8 +395,7 @@ impl Overview {
     /// Shows a shard's failed master with its successor. The cluster itself lists it as a master without slots.
     pub fn keep_failed_masters(&mut self, newest_first: &[Failover]) {
         let has_name = |address: &String, name: &str| {
-            let process = self.members.get(address).and_then(|member| member.process.as_ref());
-            process.map_or(address, |process| &process.name) == name
+            self.members.get(address).map_or(address, |member| &member.name) == name
         };
         for failover in newest_first.iter().filter(|failover| failover.is_polled) {
             let Some(successor) = &failover.new_master else { continue };
@@ -396,7 +409,7 @@ impl Overview {
             });
             let Some((alone, shard)) = alone.zip(shard) else { continue };
             let master = self.groups[alone].master.clone();
-            if self.members.get(&master).is_some_and(|member| member.error.is_some()) {
+            if self.members.get(&master).is_some_and(|it| it.error.is_some() || it.is_late) {
                 self.groups[shard].nodes.insert(master);
                 self.groups.remove(alone);
             }
@@ -415,15 +428,22 @@ pub fn failovers(members: &Members) -> Vec<Failover> {
         let name = |address_or_id: &str| {
             let address = directory
                 .canonical(ids.0.get(address_or_id).map_or(address_or_id, |address| address));
-            let process = members.get(&address).and_then(|member| member.process.as_ref());
-            process.map_or(address, |process| process.name.clone())
+            name_of(members, &address)
         };
         let events = views.iter().flat_map(|(sentinel, member, _)| {
             let events =
                 member.report.histories.get(group).into_iter().flat_map(|history| &history.events);
             events.map(|event| (sentinel.as_str(), event.as_ref()))
         });
-        all.extend(timeline::merge(group, events.collect(), &name));
+        let peers = ids.0.values().map(|address| directory.canonical(address));
+        let sentinels = BTreeSet::from_iter(peers.chain(views.iter().map(|it| it.0.clone())));
+        for mut failover in timeline::merge(group, events.collect(), &name) {
+            let is_missing = |name: &String| failover.steps.iter().all(|it| it.sentinel != *name);
+            let missing = sentinels.iter().map(|address| name(address)).filter(is_missing);
+            // Every running sentinel notes a new master, but not every attempt.
+            failover.missing = missing.filter(|_| failover.new_master.is_some()).collect();
+            all.push(failover);
+        }
     }
     all.sort_by_key(|failover| Reverse(failover.started));
     all.truncate(FAILOVERS_MAX);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use topology::{Kind, Options};
 
 use super::load::{Meter, Reading};
-use super::overview::{self, Overview};
+use super::overview::{self, Group, Layout, Overview};
 use super::session::Sessions;
 use super::timeline::{Failover, Observer, Outcome};
 use super::watch::{Member, Members, Watch};
@@ -38,7 +38,14 @@ pub fn run(sessions: &Weak<Sessions>) {
             let (members, now) = (Arc::new(members), unix_ms());
             let overview = Overview::new(&members);
             let samples = samples(&mut lock(&sessions.live.meters), &members, &overview);
-            history.series(|series| series.push(now, samples));
+            // The copies of the data count once, and a spare is an empty master.
+            let holds_data = |node: &&String| {
+                samples.contains_key(*node) && members[*node].report.info.get("group_shard") != "0"
+            };
+            let is_empty = |it: &Group| overview.layout == Layout::Cluster && it.slots.is_empty();
+            let masters = overview.groups.iter().filter(|it| !is_empty(it)).map(|it| &it.master);
+            let masters = masters.filter(holds_data).cloned().collect();
+            history.series(|series| series.push(now, samples, masters));
             let incidents = observer.advance(now, &members, &overview);
             history.remember(&incidents);
             history.remember(&overview::failovers(&members));

@@ -14,6 +14,7 @@ use super::watch::TIMEOUT;
 
 /// Per sentinel and group, as many as the sentinel keeps.
 const EVENTS_MAX: usize = 512;
+const SLOW_COMMANDS_MAX: usize = 32;
 
 #[derive(Default)]
 pub struct Report {
@@ -66,10 +67,12 @@ impl Report {
                 .extend(history.update(link, name)?.map(|history| (name.into(), history)));
         }
         if link.kind == Kind::Node && wants_details {
-            match link.optional(&["SLOWLOG", "GET", "32"])? {
+            match link.optional(&["SLOWLOG", "GET", "128"])? {
                 error @ Value::Error(_) => report.slowlog_error = Some(text(&error)),
                 entries => {
-                    report.slowlog = items(&entries).iter().filter_map(slow_command).collect()
+                    let entries = items(&entries).iter().filter_map(slow_command);
+                    let of_others = entries.filter(|it| it.client_name != topology::CONSOLE_CLIENT);
+                    report.slowlog = of_others.take(SLOW_COMMANDS_MAX).collect()
                 }
             }
         }

@@ -137,7 +137,8 @@ impl Session {
 
     /// The members' reports, if a data node vouches for this session.
     ///
-    /// Sentinels cannot vouch, because they often have no password. While no data node answers, their last answers count.
+    /// Separate sentinels cannot vouch, because they often have no password. While no data node answers, the nodes' last answers
+    /// count, and so does a login at a machine's sentinel: a blocked machine answers only there.
     pub fn admit(&self, peer: Peer) -> Result<Members, Error> {
         self.watch.target.distant.note_page();
         let members = self.watch.members();
@@ -154,13 +155,16 @@ impl Session {
         let vouches = |node: &Member| if any_answers { node.is_up() } else { node.has_answered() };
         // An open node accepts any password, so it vouches only if no node needs one.
         let needs_login = nodes().any(|node| node.needs_login);
-        if !nodes().any(|node| vouches(node) && node.needs_login == needs_login) {
+        let is_machine = |it: &&Member| it.is_up() && it.verdict().is_some();
+        let machine = members.values().find(is_machine).filter(|_| !any_answers && !is_anonymous);
+        let node = nodes().find(|node| vouches(node) && node.needs_login == needs_login);
+        let Some(witness) = node.or(machine) else {
             let failure = members.values().find_map(|member| member.failure.as_ref());
             let why = failure.map_or("none is known".into(), Failure::to_string);
             let silence = Error::Unavailable(format!("No data node answers: {why}."));
             return Err(members.values().find_map(denial).unwrap_or(silence));
-        }
-        if self.watch.target.protected_mode && !needs_login && !peer.is_local() {
+        };
+        if self.watch.target.protected_mode && !witness.needs_login && !peer.is_local() {
             return Err(Error::Forbidden(
                 "The nodes have no password, so the console admits only local browsers. Set a password, or start \
                  the console with --protected-mode no."

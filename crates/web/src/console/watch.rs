@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use group::verdict::Status;
 use topology::{Failure, Kind, Link, Options, Resolve, Trust};
 
 use super::report::{Report, overhear_sentinel};
@@ -28,6 +29,8 @@ pub struct Member {
     pub failure: Option<Failure>,
     pub needs_login: bool,
     pub process: Option<Process>,
+    /// The name of the machine of `redoubt node` that it is part of.
+    pub machine: Option<String>,
     listed_at: Instant,
     poller: Poller,
 }
@@ -47,6 +50,23 @@ impl Member {
     pub fn has_answered(&self) -> bool {
         self.report.time != 0
     }
+
+    /// Whether it has missed a poll that has not timed out yet, as a frozen process does. Its report is then outdated.
+    pub fn is_late(&self, now: i64) -> bool {
+        self.is_up() && now - self.report.time > 2 * INTERVAL_MS
+    }
+
+    /// The verdict that it publishes, if it is part of a machine.
+    pub fn verdict(&self) -> Option<Status> {
+        Status::from_fields(&self.report.info.0.0)
+    }
+}
+
+/// What every page calls the member at this address. A machine's data node and sentinel have the machine's name.
+pub fn name_of(members: &Members, address: &str) -> String {
+    let member = members.get(address);
+    let process = member.and_then(|it| it.process.as_ref()).map(|it| it.name.as_str());
+    process.or(member.and_then(|it| it.machine.as_deref())).unwrap_or(address).into()
 }
 
 /// By address.
@@ -158,7 +178,11 @@ impl Watch {
     /// Connects to a listed member.
     pub fn connect(&self, address: &str) -> Result<Link, Failure> {
         let who = lock(&self.state).members.get(address).map(|member| member.who.clone());
-        Link::open(&who.ok_or(Failure::other("it is no longer a member"))?, &self.options)
+        let who = who.ok_or(Failure::other("it is no longer a member"))?;
+        let mut link = Link::open(&who, &self.options)?;
+        // Unlike CLIENT SETNAME, this needs no permission.
+        link.client.call(&["HELLO", "2", "SETNAME", topology::CONSOLE_CLIENT])?;
+        Ok(link)
     }
 
     /// Notes that a member belongs to the group, and has it polled.
@@ -175,6 +199,7 @@ impl Watch {
             failure: None,
             needs_login: false,
             process: None,
+            machine: None,
             listed_at: Instant::now(),
             poller: Poller::Stopped,
         });
@@ -237,7 +262,11 @@ impl Watch {
         member.who.kind = Some(link.kind);
         member.needs_login = link.needs_login;
         member.report = Arc::new(report);
+        let machines = member.verdict().map(|it| it.addresses).unwrap_or_default();
         neighbors.into_iter().for_each(|who| self.list(&mut state, who));
+        for (address, member) in state.members.iter_mut().filter(|it| it.1.machine.is_none()) {
+            member.machine = machines.iter().find(|it| it.has(address)).map(|it| it.name.clone());
+        }
         if may_have_sentinels && self.is_anonymous() {
             self.find_sentinel(&mut state, address);
         }

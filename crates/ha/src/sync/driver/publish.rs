@@ -26,7 +26,7 @@ impl SyncDriver {
         let me = report.summary.member.incarnation;
         let is_listed = report.committed.as_ref().is_some_and(|record| record.has_incarnation(me));
         let listed_at = is_listed.then_some((me, now)).or(lock(&ha.sync.published).listed_at);
-        let keeps_up = lock(&ha.sync.site).keeps_up;
+        let keeps_up = lock(&ha.sync.site).as_ref().is_some_and(|site| site.keeps_up);
         let shown = Published {
             listed_at,
             report: Some(report.clone()),

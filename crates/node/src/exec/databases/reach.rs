@@ -103,5 +103,8 @@ fn is_cluster_client(node: &Node, session: &Session) -> bool {
 
 /// Whether such a client asks for the keys of whole databases too.
 fn walks_everything(config: &config::Config, client: &ClientInfo) -> bool {
-    config.walk_whole_databases || crate::lock(&client.names).name == stdx::STORED_NAMES_CLIENT
+    config.walk_whole_databases || {
+        let name = &crate::lock(&client.names).name;
+        *name == stdx::STORED_NAMES_CLIENT || *name == stdx::CONSOLE_CLIENT
+    }
 }

@@ -23,7 +23,7 @@ use scripting::About;
 
 /// What scripts are told of this server.
 pub(crate) const ABOUT: About =
-    About { version: crate::command::REDIS_VERSION, version_number: 0x0007_0400 };
+    About { version: crate::command::REDIS_VERSION, version_number: 0x0008_0600 };
 
 /// What everybody hears while a script runs too long.
 pub(crate) const BUSY_EVAL: &str =

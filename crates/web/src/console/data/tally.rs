@@ -11,7 +11,7 @@ use topology::{Failure, is_denial, text};
 use super::Asker;
 use crate::console::report::quote;
 
-/// Per tally. Keys with further prefixes count as having none.
+/// Per tally. Beyond that, the keys of the smaller prefixes count as having none.
 const PREFIXES_MAX: usize = 500;
 const PREFIXES_SHOWN: usize = 25;
 const PREFIX_BYTES_MAX: usize = 64;
@@ -47,9 +47,14 @@ struct Key {
 type Groups = BTreeMap<(u32, Vec<u8>), Usage>;
 
 fn count(groups: &mut Groups, db: u32, name: &[u8], bytes: i64) {
-    let mut group = (db, name.to_vec());
-    if groups.len() >= PREFIXES_MAX && !groups.contains_key(&group) {
-        group.1.clear();
+    let group = (db, name.to_vec());
+    if groups.len() > PREFIXES_MAX && !groups.contains_key(&group) {
+        let mut named = Vec::from_iter(groups.extract_if(.., |(_, name), _| !name.is_empty()));
+        named.sort_by(|a, b| b.1.bytes.total_cmp(&a.1.bytes));
+        for (rank, ((db, name), usage)) in named.into_iter().enumerate() {
+            let name = if rank < PREFIXES_MAX / 2 { name } else { Vec::new() };
+            groups.entry((db, name)).or_default().add(usage, 1.0);
+        }
     }
     groups.entry(group).or_default().add(Usage { keys: 1.0, bytes: bytes as f64 }, 1.0);
 }
@@ -227,6 +232,7 @@ impl Summary {
             let mut rows = rows(groups);
             rows.sort_by(|a, b| b.usage.bytes.total_cmp(&a.usage.bytes));
             rows.truncate(PREFIXES_SHOWN);
+            rows.sort_by_key(|row| row.prefix.is_none());
             rows
         };
         Summary {
@@ -288,9 +294,10 @@ mod tests {
             tally.add((0, name.as_bytes()), None, name.as_bytes(), &Value::Int(number));
         }
         tally.add((0, b"secret:1"), None, b"secret:1", &Value::Error("NOPERM no".into()));
-        assert_eq!((tally.prefixes.len(), tally.largest.len()), (PREFIXES_MAX + 1, LARGEST_MAX));
+        assert!(tally.prefixes.len() <= PREFIXES_MAX + 2 && tally.largest.len() == LARGEST_MAX);
         let summary = Summary::new(&[("a:1", &tally, 2.0)]);
         assert_eq!((summary.databases[0].usage.bytes, summary.refused), (2000.0 * 2001.0, 1));
         assert_eq!(summary.largest[0].name, "p2000:key");
+        assert_eq!(summary.prefixes[0].prefix.as_deref(), Some("p2000:"));
     }
 }

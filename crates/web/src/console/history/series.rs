@@ -1,6 +1,6 @@
 //! An hour of samples: one a second for five minutes, and one for each 30 seconds before that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +59,9 @@ struct Point {
     time: i64,
     /// By address.
     nodes: BTreeMap<String, Sample>,
+    /// Those of them that were masters with data.
+    #[serde(default)]
+    masters: BTreeSet<String>,
 }
 
 /// The charts' values at one time. Latencies are in milliseconds.
@@ -69,7 +72,8 @@ pub struct Values {
     monitoring: f64,
     latency: f64,
     commit_latency: f64,
-    memory: f64,
+    /// `None` while no master has answered.
+    memory: Option<f64>,
     lag: u64,
 }
 
@@ -78,9 +82,9 @@ pub struct Values {
 pub struct Series(Vec<Point>);
 
 impl Series {
-    pub fn push(&mut self, time: i64, nodes: BTreeMap<String, Sample>) {
+    pub fn push(&mut self, time: i64, nodes: BTreeMap<String, Sample>, masters: BTreeSet<String>) {
         if !nodes.is_empty() {
-            self.0.push(Point { time, nodes });
+            self.0.push(Point { time, nodes, masters });
         }
         self.compact(time);
     }
@@ -92,7 +96,7 @@ impl Series {
             let step = point.time / COARSE_STEP_MS;
             match kept.last_mut() {
                 Some(last) if point.time < now - FINE_MS && last.time / COARSE_STEP_MS == step => {
-                    last.time = point.time;
+                    (last.time, last.masters) = (point.time, point.masters);
                     for (node, sample) in point.nodes {
                         last.nodes.entry(node).or_default().append(sample);
                     }
@@ -114,17 +118,18 @@ impl Series {
         recent.find_map(|point| point.nodes.get(node).copied())
     }
 
-    /// Combines the chosen nodes' samples after this time. The memory is that of those among them that `has_memory`.
+    /// Combines the chosen nodes' samples after this time. With `counts_replicas` false, the memory is that of the masters of each time.
     pub fn chart(
         &self,
         after: i64,
         is_chosen: impl Fn(&str) -> bool,
-        has_memory: impl Fn(&str) -> bool,
+        counts_replicas: bool,
     ) -> Vec<Values> {
         let values = |point: &Point| {
             let nodes = || point.nodes.iter().filter(|(node, _)| is_chosen(node)).map(|(_, it)| it);
             let sum = |of: fn(&Sample) -> f64| nodes().map(of).sum::<f64>();
             let mean_ms = |usec: f64, count: f64| usec / 1000.0 / count.max(1.0);
+            let has_memory = |node: &str| counts_replicas || point.masters.contains(node);
             let holders =
                 point.nodes.iter().filter(|(node, _)| is_chosen(node) && has_memory(node));
             Some(Values {
@@ -137,7 +142,7 @@ impl Series {
                     sum(|it| it.commit_usec as f64),
                     sum(|it| it.commits as f64),
                 ),
-                memory: holders.map(|(_, it)| it.memory as f64).sum(),
+                memory: holders.map(|(_, it)| it.memory as f64).reduce(|a, b| a + b),
             })
         };
         self.0.iter().filter(|point| point.time > after).filter_map(values).collect()
@@ -153,27 +158,43 @@ mod tests {
         (0..count).map(|node| (node.to_string(), sample)).collect()
     }
 
+    fn one() -> BTreeSet<String> {
+        ["1".into()].into()
+    }
+
+    #[test]
+    fn the_past_keeps_its_master() {
+        let mut series = Series::default();
+        series.push(1000, nodes(2), one());
+        series.push(2000, nodes(1), BTreeSet::new());
+        series.push(3000, nodes(1), ["0".into()].into());
+        let memory = series.chart(0, |_| true, false).into_iter().map(|it| it.memory);
+        assert_eq!(Vec::from_iter(memory), [Some(7.0), None, Some(7.0)]);
+    }
+
     #[test]
     fn old_points_are_merged_without_changing_the_values() {
-        let points = (0..5000).map(|second| Point { time: second * 1000, nodes: nodes(2) });
+        let points =
+            (0..5000).map(|second| Point { time: second * 1000, nodes: nodes(2), masters: one() });
         let mut series = Series(points.collect());
-        series.push(5_000_000, nodes(2));
-        let chart = series.chart(0, |_| true, |_| true);
+        series.push(5_000_000, nodes(2), one());
+        let chart = series.chart(0, |_| true, true);
         assert!((410..=413).contains(&chart.len()) && chart[0].time >= 5_000_000 - KEPT_MS);
-        assert!(chart.iter().all(|it| (it.rate, it.latency, it.memory) == (20.0, 2.0, 14.0)));
-        assert_eq!(series.chart(4_999_000, |node| node == "1", |_| true)[0].rate, 10.0);
-        let once = &series.chart(4_999_000, |_| true, |node| node == "1")[0];
-        assert_eq!((once.rate, once.memory), (20.0, 7.0));
-        assert_eq!(series.chart(0, |_| false, |_| true), []);
+        assert!(chart.iter().all(|it| (it.rate, it.latency, it.memory) == (20.0, 2.0, Some(14.0))));
+        assert_eq!(series.chart(4_999_000, |node| node == "1", true)[0].rate, 10.0);
+        let once = &series.chart(4_999_000, |_| true, false)[0];
+        assert_eq!((once.rate, once.memory), (20.0, Some(7.0)));
+        assert_eq!(series.chart(0, |_| false, true), []);
     }
 
     #[test]
     fn the_size_is_bounded_and_the_clock_may_go_back() {
-        let points = (0..200).map(|second| Point { time: second * 1000, nodes: nodes(250) });
+        let points =
+            (0..200).map(|second| Point { time: second * 1000, nodes: nodes(250), masters: one() });
         let mut series = Series(points.collect());
         series.compact(200_000);
         assert_eq!((series.0.len(), series.0[0].time), (120, 80_000));
-        series.push(80_500, nodes(1));
+        series.push(80_500, nodes(1), one());
         assert_eq!(series.0.len(), 2);
     }
 }

@@ -10,10 +10,12 @@ use topology::{ClusterNode, Info};
 use super::Failover;
 use super::explain::{ASYNC_LOSS, Loss, Outcome, SYNC_NO_LOSS, Step, list};
 use crate::console::overview::{Group, Layout, Overview};
-use crate::console::watch::{Member, Members};
+use crate::console::watch::{Member, Members, name_of as name};
 
 /// The members are not polled at quite the same instant, so an account is revised for this long after its end.
 const SETTLE_MS: i64 = 2500;
+/// The reports of one round are at most this old when they are compared.
+const ROUND_MS: i64 = 500;
 
 /// Follows the shards from one poll to the next.
 #[derive(Default)]
@@ -67,11 +69,6 @@ fn info<'a>(members: &'a Members, address: &str) -> Option<&'a Info> {
 
 fn live<'a>(members: &'a Members, address: &str) -> Option<&'a Member> {
     members.get(address).filter(|member| member.is_up())
-}
-
-fn name(members: &Members, address: &str) -> String {
-    let process = members.get(address).and_then(|member| member.process.as_ref());
-    process.map_or(address, |process| &process.name).into()
 }
 
 /// Whether a node has sent a kind of bus message between two polls.
@@ -241,7 +238,7 @@ impl Shard {
             outcome,
             old_master: name(members, &self.master),
             new_master: winner.map(|address| name(members, address)),
-            detection: self.detection(members, was_requested),
+            detection: self.detection(members, ended, was_requested),
             election: self.election(members, winner, is_sync),
             selection: self.selection(members, winner),
             loss,
@@ -251,10 +248,11 @@ impl Shard {
             omitted_steps: self.steps.len().saturating_sub(Failover::STEPS_MAX),
             is_polled: true,
             aftermath: winner.map(|winner| self.aftermath(members, winner)),
+            missing: Vec::new(),
         })
     }
 
-    fn detection(&self, members: &Members, was_requested: bool) -> String {
+    fn detection(&self, members: &Members, ended: i64, was_requested: bool) -> String {
         let master = name(members, &self.master);
         if was_requested {
             return "No fault. An operator, or the master at its shutdown, requested it.".into();
@@ -262,11 +260,17 @@ impl Shard {
         let failure = self.steps.iter().find(|step| step.event == "unreachable");
         let symptom = match failure.and_then(|step| step.text.split_once(": ")) {
             Some((_, why)) => format!("{master} stopped answering ({why})."),
+            // A poll of a frozen master fails only after its timeout.
+            None if live(members, &self.master)
+                .is_none_or(|it| it.report.time < ended - ROUND_MS) =>
+            {
+                format!("{master} stopped answering.")
+            }
             None => format!("{master} still answered the console."),
         };
         match self.who(&["fail", "fail?"]) {
             (0, _) => format!(
-                "{symptom} No poll showed it flagged: it restarted or could not serve, or the failover was forced."
+                "{symptom} No poll showed it flagged: it restarted or could not serve, or it was replaced between two polls."
             ),
             (count @ 4.., _) => format!("{symptom} {count} nodes marked it down."),
             (_, witnesses) => format!("{symptom} Marked down by {witnesses}."),
@@ -364,7 +368,9 @@ impl Shard {
 
     fn aftermath(&self, members: &Members, winner: &str) -> String {
         let others = self.replicas.iter().chain([&self.master]);
-        let left = others.filter(|node| *node != winner && live(members, node).is_some());
+        let ended = self.end.as_ref().map_or(0, |(time, _)| *time);
+        let is_running = |it: &Member| it.report.time >= ended - ROUND_MS;
+        let left = others.filter(|it| *it != winner && live(members, it).is_some_and(is_running));
         match list(left.map(String::as_str), &|address| name(members, address)) {
             (0, _) => format!(
                 "The shard lost its last replica. No node was left to replace {}.",

@@ -56,6 +56,9 @@ pub struct Failover {
     pub is_polled: bool,
     /// The replicas that a shard was left with.
     pub aftermath: Option<String>,
+    /// The sentinels whose part is unknown.
+    #[serde(default)]
+    pub missing: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -121,7 +124,10 @@ impl<'a> Attempt<'a> {
     }
 
     fn cause(&self) -> &str {
-        self.elected.map_or("", |(_, event)| event.fields.get("cause"))
+        match &self.sync {
+            Some(election) => election.cause,
+            None => self.elected.map_or("", |(_, event)| event.fields.get("cause")),
+        }
     }
 
     fn is_handover(&self) -> bool {
@@ -163,8 +169,9 @@ impl Failover {
         let (started, phases) = phases(incident, &attempt);
         let ended = attempt.switched.or(incident.entries.last().map(|(_, event)| *event));
         let is_fault = |(_, event): &Entry<'_>| matches!(event.name(), "+sdown" | "+possible-loss");
-        let was_requested =
-            incident.all("requested").next().is_some() && !incident.entries.iter().any(is_fault);
+        let is_planned = attempt.sync.is_some() && !attempt.cause().is_empty();
+        let was_requested = (is_planned || incident.all("requested").next().is_some())
+            && !incident.entries.iter().any(is_fault);
         let outcome = match incident.new_master {
             Some(_) if attempt.is_handover() || was_requested => Outcome::Switchover,
             Some(_) => Outcome::Failover,
@@ -195,6 +202,7 @@ impl Failover {
             omitted_steps,
             is_polled: false,
             aftermath: None,
+            missing: Vec::new(),
         }
     }
 }
@@ -254,7 +262,13 @@ fn detection(incident: &Incident<'_>, attempt: &Attempt<'_>, names: Names<'_>) -
     let master = &incident.old_master;
     match (attempt.cause(), incident.all("+sdown").next()) {
         ("shutdown", _) => format!("{master} was shutting down and asked for a switchover."),
-        ("operator", _) => "An operator requested it with SENTINEL FAILOVER.".into(),
+        ("operator", _) if attempt.sync.is_none() => {
+            "An operator requested it with SENTINEL FAILOVER.".into()
+        }
+        ("impaired", None) => format!(
+            "{master} handed over while it had trouble with its disk, clock, memory or speed. Its log has the details."
+        ),
+        ("operator", None) => format!("No fault. {master} was told to hand over."),
         (_, Some((_, event))) => {
             let (_, witnesses) = list(incident.all("+sdown").map(|(sentinel, _)| sentinel), names);
             format!("{master} was marked down because {}. Seen by {witnesses}.", symptom(event))
@@ -262,10 +276,7 @@ fn detection(incident: &Incident<'_>, attempt: &Attempt<'_>, names: Names<'_>) -
         _ if incident.all("requested").next().is_some() => {
             "No fault. An operator, or the master at its shutdown, requested it.".into()
         }
-        _ if attempt.sync.is_some() => {
-            "No available history shows the master as down. It may have handed over as its machine shut down.".into()
-        }
-        _ => "No available history shows the master as down.".into(),
+        _ => "Unknown: no available history shows the master as down, or a handover.".into(),
     }
 }
 

@@ -6,6 +6,8 @@ use super::{Entry, Event, Incident, Names};
 pub struct Election<'a> {
     /// The first sentinel's report of the result.
     pub promoted: &'a Event,
+    /// Why the master handed over; empty if no sentinel saw it do so.
+    pub cause: &'static str,
     votes: Vec<Entry<'a>>,
     accepts_loss: bool,
 }
@@ -20,7 +22,18 @@ impl<'a> Election<'a> {
                 && vote.fields.get("epoch") == promoted.fields.get("epoch")
         });
         let accepts_loss = incident.all("+possible-loss").next().is_some();
-        Some(Election { promoted, votes: votes.collect(), accepts_loss })
+        let is_reported = |cause: &&str| {
+            let is_own = |event: &Event| event.fields.get("epoch") == promoted.fields.get("epoch");
+            incident.entries.iter().any(|(_, it)| is_own(it) && it.fields.get("cause") == *cause)
+        };
+        // A sentinel that lacks the master's last report takes each handover for an operator's.
+        let cause = ["shutdown", "impaired", "operator"].into_iter().find(is_reported);
+        Some(Election {
+            promoted,
+            cause: cause.unwrap_or_default(),
+            votes: votes.collect(),
+            accepts_loss,
+        })
     }
 
     /// The last vote before the promotion.
