@@ -15,6 +15,7 @@ from machine import tool
 from node_support import PASSWORD, SETTLE, Machine, master_of
 from test_cluster import address
 from test_console_browser import card, check_layout, expect_health, page, press  # noqa: F401
+from test_node_tls import files
 from test_tls import certs  # noqa: F401
 from web import Api, Console, request
 
@@ -106,7 +107,8 @@ def test_a_full_or_frozen_master_is_not_healthy_and_the_past_stays(world, page, 
     with frozen(master):
         expect_health(page, re.compile("Not answering|Degraded"))
         timeline = page.locator(".failover")
-        expect(timeline).to_contain_text(re.compile(rf"{name(master)} (was marked down because it did not|stopped) answer"))
+        cause = rf"{name(master)} (was marked down because it did not|stopped) answer"
+        expect(timeline).to_contain_text(re.compile(cause))
         expect(timeline).not_to_contain_text("still answered")
         if shape == "three":
             expect(timeline).to_contain_text(f"The history of {name(master)}")
@@ -173,8 +175,7 @@ def test_the_largest_prefixes_come_first_and_back_returns(world, page):  # noqa:
 
 @pytest.mark.full
 def test_https_and_tls_to_the_machines(world, page, certs):  # noqa: F811
-    files = ["--tls-cert-file", certs.server.cert, "--tls-key-file", certs.server.key, "--tls-ca-cert-file", certs.ca.cert]
-    master, other, _ = Group(world, "three", *files).start().members()
+    master, other, _ = Group(world, "three", *files(certs)).start().members()
     log_in(page, f"https://127.0.0.1:{other.http}/")
     expect_health(page, "Healthy")
     master.kill9()

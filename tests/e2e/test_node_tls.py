@@ -16,7 +16,8 @@ SHAPES = ["three", pytest.param("shards", marks=pytest.mark.full)]
 
 
 def files(certs):  # noqa: F811
-    return ["--tls-cert-file", certs.server.cert, "--tls-key-file", certs.server.key, "--tls-ca-cert-file", certs.ca.cert]
+    own = certs.server
+    return ["--tls-cert-file", own.cert, "--tls-key-file", own.key, "--tls-ca-cert-file", certs.ca.cert]
 
 
 def secure(machine, certs, shown=None, **options):  # noqa: F811
@@ -57,8 +58,8 @@ def test_tls_is_turned_on_one_machine_at_a_time(world, certs, shape):  # noqa: F
 
 
 def test_a_certificate_selects_its_user_on_a_server(world, certs):  # noqa: F811
-    node = tls_server(world, certs, PRODUCT, "tls-auth-clients-user CN", "user client on ~* +@all", "user second off +@all",
-                      "requirepass secret", password="secret")
+    node = tls_server(world, certs, PRODUCT, "tls-auth-clients-user CN", "user client on ~* +@all",
+                      "user second off +@all", "requirepass secret", password="secret")
     assert client(node, certs, password=None).acl_whoami() == "client"
     assert client(node, certs, password=None).set("large", "x" * 100_000)
     assert client(node, certs, username="default").acl_whoami() == "default"
@@ -73,7 +74,8 @@ def test_a_certificate_selects_its_user_on_a_server(world, certs):  # noqa: F811
 
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_certificate_selects_its_user_on_every_machine(world, certs, shape):  # noqa: F811
-    group = Group(world, shape, *files(certs), "--tls-auth-clients", "optional", "--tls-auth-clients-user", "CN").start()
+    by_name = ["--tls-auth-clients", "optional", "--tls-auth-clients-user", "CN"]
+    group = Group(world, shape, *files(certs), *by_name).start()
     admin = secure(group.machines[0], certs)
     admin.execute_command("ACL", "SETUSER", "client", "on", "~app:*", "&*", "+@all", "-@dangerous")
     clients = [secure(it, certs, certs.client, protocol=2 + at % 2, single_connection_client=True)

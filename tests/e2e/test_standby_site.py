@@ -11,6 +11,7 @@ from backup_support import Archive
 from harness import free_port, wait_until
 from node_support import PASSWORD, SETTLE, Machine, plan, remarks, wait_whole
 from router_support import Router, Site
+from test_node_tls import files
 from test_tls import certs  # noqa: F401
 from web import probe, scrape, value
 
@@ -27,7 +28,8 @@ def settle(active, standby):
         roles = {entry["port"]: entry for entry in status["machines"]}
         keeps_up = all(roles[it.port]["role"] == "standby" and roles[it.port]["lag_ms"] is not None for it in standby)
         codes = {finding["code"] for finding in status["findings"]}
-        if not (status["state"] == "ok" and status["copies"] == len(active) and keeps_up) or codes & {"standby", "site-switch"}:
+        is_whole = status["state"] == "ok" and status["copies"] == len(active)
+        if not (is_whole and keeps_up) or codes & {"standby", "site-switch"}:
             raise OSError(status)
         return status
     wait_until(lambda: len(active[0].status()["machines"]) == len(active + standby), "all have joined", SETTLE, 0.2)
@@ -88,11 +90,13 @@ def test_one_standby_serves_clients_shows_its_lag_and_takes_over(world):
     east, (standby,) = two_sites(world, standbys=1)
     assert standby.cmd("SET", "order", 1) == "OK" and probe(standby, "/readyz") == "ok"
     text = east[0].group("status")
-    assert "3 copies on 3 machines, and 1 in the standby site west" in text and re.search(r"west .* standby .* behind", text)
-    wait_until(lambda: re.search("The standby site west is .* behind", remarks(standby.status())), "the note shows", SETTLE)
+    assert "3 copies on 3 machines, and 1 in the standby site west" in text
+    assert re.search(r"west .* standby .* behind", text)
+    wait_until(lambda: re.search("The standby site west is .* behind", remarks(standby.status())), "a note", SETTLE)
     assert value(scrape(standby, login=f":{PASSWORD}"), "redoubt_group_standby", 'site="west"') == 1
     lag = "redoubt_group_standby_lag_seconds"
-    wait_until(lambda: value(scrape(east[0], login=f":{PASSWORD}"), lag, 'site="west"') is not None, "the lag shows", SETTLE)
+    login = f":{PASSWORD}"
+    wait_until(lambda: value(scrape(east[0], login=login), lag, 'site="west"') is not None, "the lag shows", SETTLE)
     assert len(east[0].at(east[0].sentinel_port, "SENTINEL", "REPLICAS", "mymaster")) == 2
 
     assert "needs three machines" in east[0].group("switchover", "--to", standby.address, code=1)
@@ -103,7 +107,7 @@ def test_one_standby_serves_clients_shows_its_lag_and_takes_over(world):
     wait_until(lambda: standby.at(standby.data_port, "GET", "order") == "1", "the write has arrived")
     for machine in east:
         machine.kill9()
-    wait_until(lambda: "the active site default do not answer" in standby.group("status", code=1), "it is blocked", SETTLE)
+    wait_until(lambda: "the active site default do not answer" in standby.group("status", code=1), "a block", SETTLE)
     assert "every write that was acknowledged until" in standby.group("accept-loss", "--yes")
     wait_until(lambda: standby.cmd("INCR", "order") == 2, "the standby serves", SETTLE)
     for machine in east:
@@ -114,7 +118,7 @@ def test_one_standby_serves_clients_shows_its_lag_and_takes_over(world):
     assert east[0].cmd("GET", "order") == "2"
 
     standby.stop()
-    wait_until(lambda: "in the standby site west does not answer" in remarks(east[0].status()), "the status warns", SETTLE)
+    wait_until(lambda: "in the standby site west does not answer" in remarks(east[0].status()), "a warning", SETTLE)
     assert east[0].status()["state"] == "ok"
     standby.args[standby.args.index("west")] = "north"
     assert "belongs to the site 'west'" in standby.start().fails()
@@ -129,8 +133,7 @@ def test_shards_refuse_a_site(world):
 @pytest.mark.full
 def test_a_switch_works_with_tls_and_moves_the_backup(world, certs):  # noqa: F811
     archive = Archive(world)
-    files = ["--tls-cert-file", certs.server.cert, "--tls-key-file", certs.server.key, "--tls-ca-cert-file", certs.ca.cert]
-    east, west = two_sites(world, *files, "--backup-to", archive.location)
+    east, west = two_sites(world, *files(certs), "--backup-to", archive.location)
     client = west[1].client(ssl=True, ssl_ca_certs=certs.ca.cert, ssl_check_hostname=False)
     assert client.incr("count") == 1
     wait_until(lambda: any("Writing the archive" in it.log() for it in east), "the active site writes", SETTLE)

@@ -48,7 +48,11 @@ fn a_machine_that_cannot_vote_or_take_over_is_a_failure() {
 #[test]
 fn the_latest_record_outranks_what_a_machine_says_of_itself() {
     let know = |group: &mut Group, id, epoch, members: &[u64]| {
-        let set = crate::wire::InSyncSet { stamp: [1, epoch, 0], incarnations: members.into() };
+        let set = crate::wire::InSyncSet {
+            stamp: [1, epoch, 0],
+            incarnations: members.into(),
+            site: String::new(),
+        };
         (group.vitals(id).incarnation, group.vitals(id).in_sync) = (10 + id, Some(set));
     };
     let replaced = check("degraded no-copy few-machines", |it| {
