@@ -1,4 +1,4 @@
-"""The recipes of docs/guide/backups.md."""
+"""Backups and restores with files and `redoubt cli`."""
 
 import os
 import re

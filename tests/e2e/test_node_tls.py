@@ -57,6 +57,16 @@ def test_tls_is_turned_on_one_machine_at_a_time(world, certs, shape):  # noqa: F
     assert len(archive.list()["spans"]) == 1
 
 
+def test_mistakes_in_turning_tls_on_are_named(world, certs):  # noqa: F811
+    machine = Group(world, "three").start().members()[1]
+    machine.stop()
+    machine.args += [*files(certs)[:-1], certs.stranger.cert, "--tls-optional", "yes"]
+    assert "fails the check that other machines make" in machine.start().fails(1)
+    machine.args[-3:] = [certs.ca.cert]
+    machine.start()
+    wait_until(lambda: "restart this machine with `tls-optional yes`" in remarks(machine.status()), "advice", SETTLE)
+
+
 def test_a_certificate_selects_its_user_on_a_server(world, certs):  # noqa: F811
     node = tls_server(world, certs, PRODUCT, "tls-auth-clients-user CN", "user client on ~* +@all",
                       "user second off +@all", "requirepass secret", password="secret")
@@ -100,6 +110,8 @@ def test_a_certificate_selects_its_user_on_every_machine(world, certs, shape):  
             stranger.sendall(encode(*words))
         assert [replies.readline()[:4] for _ in range(3)][1:] == [b"-WRO", b"+OK\r"]
 
+    with pytest.raises(redis.ResponseError, match="each machine's options"):
+        admin.config_set("tls-auth-clients-user", "off")
     admin.execute_command("ACL", "SETUSER", "client", "off")
     with pytest.raises(redis.AuthenticationError):
         secure(machine, certs, certs.client).ping()

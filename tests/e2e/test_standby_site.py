@@ -122,6 +122,9 @@ def test_one_standby_serves_clients_shows_its_lag_and_takes_over(world):
     assert east[0].status()["state"] == "ok"
     standby.args[standby.args.index("west")] = "north"
     assert "belongs to the site 'west'" in standby.start().fails()
+    standby.wipe()
+    standby.args[standby.args.index("north")] = "default"
+    assert "that had this address is in the site 'west'" in standby.start().fails()
     east[0].group("remove", standby.address)
     assert len(east[0].status()["machines"]) == 3
 

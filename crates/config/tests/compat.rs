@@ -125,6 +125,7 @@ fn names_defaults_and_mutability() {
         "sync-ack-timeout",
         "sync-min-copies",
         "threads",
+        "tls-auth-clients-user",
         "walk-whole-databases",
     ];
     assert_eq!(newer, expected);

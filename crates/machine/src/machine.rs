@@ -95,6 +95,10 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
         if options.has_tls() {
             tls.load(&server::io::tls::options(&options.config), options.config.http_tls)?;
         }
+        // Otherwise a wrong file would go unnoticed until the last machine turns TLS on.
+        if options.is_tls_optional {
+            crate::reload::check(&server::io::tls::options(&options.config))?;
+        }
         let claim = file::claim(&dir)?;
         Instance::current().keep_copies_in(Arc::new(Copies::new(dir.clone())));
         roles::open_log(&options)?;

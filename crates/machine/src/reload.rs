@@ -22,6 +22,11 @@ fn read(options: &ServerOptions) -> Result<Trust, String> {
     Ok(Trust { roots: hashes(&trust.roots), chains: trust.chains.iter().map(hashes).collect() })
 }
 
+/// Fails unless the machine's own CA file accepts its certificate.
+pub fn check(options: &ServerOptions) -> Result<(), String> {
+    read(options).map(drop)
+}
+
 /// See the module's documentation.
 pub struct Reload {
     options: ServerOptions,

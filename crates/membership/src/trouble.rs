@@ -35,6 +35,14 @@ stdx::word_enum! {
     }
 }
 
+impl Reason {
+    /// Whether a group of machines has a remedy of its own for this, in its verdict.
+    pub fn has_remedy_in_verdict(&self) -> bool {
+        use Reason::*;
+        matches!(self, TooFewCopies | NoVoterMajority | MissingMember | TooFewVoters | NoRecord)
+    }
+}
+
 /// The INFO fields `sync_reason`, `sync_detail` and `sync_remedy`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {

@@ -72,6 +72,15 @@ impl Formation {
     /// Whether this machine may join now, as far as its site matters. An error is a reason to give up.
     pub(super) fn fits_sites(&mut self, roster: &Roster) -> Result<bool, String> {
         let sites = roster.sites();
+        let is_predecessor =
+            |it: &&Machine| it.address() == self.me.address() && it.site != self.me.site;
+        if let Some(old) = roster.active().find(is_predecessor) {
+            return Err(format!(
+                "The machine that had this address is in the site '{0}'. Start this one with --site {0}, or first remove that \
+                 one from the group.",
+                show_site(&old.site)
+            ));
+        }
         if sites.contains(self.me.site.as_str()) {
             return Ok(true);
         }

@@ -207,9 +207,13 @@ impl AcceptLoss {
 fn outcome(view: &View, advice: Option<&str>) -> String {
     match view.set(None).serving() {
         Some(master) => format!(
-            "{} is the master now, and may lack acknowledged writes. Empty machines take the absent ones' places. One that returns \
-             with its data sets that aside if it fits into half of its free disk space, and `redoubt group status` then names the file.",
-            master.me.title()
+            "{} is the master now, and may lack acknowledged writes. {} One that returns with its data sets that aside if it \
+             fits into half of its free disk space, and `redoubt group status` then names the file.",
+            master.me.title(),
+            match view.standbys().next() {
+                Some(_) => "The other site's machines are standbys.",
+                None => "Empty machines take the absent ones' places.",
+            }
         ),
         None => format!(
             "Every slot has a master again, and acknowledged writes may be missing. Empty machines take the absent ones' places{}",

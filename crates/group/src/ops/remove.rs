@@ -86,6 +86,9 @@ impl Remove {
             "Removed {name}, and revoked its login. The group has {}.",
             plural(count, "machine")
         );
+        if let standbys @ 1.. = view.standbys().filter(|it| it.id != machine.id).count() {
+            text += &format!(" The standby site has {standbys} more.");
+        }
         if view.cards().any(|card| card.health.is_master && card.health.min_copies > count as u64) {
             text += &format!(
                 "\nWarning: writes need more copies than that. Run `redoubt group set sync-min-copies {count}`."

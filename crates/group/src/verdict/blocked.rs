@@ -36,6 +36,14 @@ fn follows_hidden_master(set: ReplicaSet) -> bool {
     set.machines().any(|it| set.view.is_hidden(it)) && set.cards().all(|it| follows(&it.health))
 }
 
+/// Whether the machines that answer take only TLS, and the others were last seen without it. 0.5.0 does not tell.
+fn is_alone_with_tls(set: ReplicaSet) -> bool {
+    let mut absent = set.machines().filter(|it| set.view.card(it.id).is_none());
+    set.cards().next().is_some()
+        && set.cards().all(|it| it.me.has_tls && !it.health.vitals.is_tls_optional)
+        && absent.all(|it| it.gives_proofs && !it.has_tls)
+}
+
 /// Why a replica set does not serve, in the words of the machine that knows best.
 pub fn why_set_is_blocked(set: ReplicaSet) -> String {
     let advised = set.cards().filter_map(|it| Some((it.health.is_master, advice(&it.health)?)));
@@ -48,6 +56,10 @@ pub fn why_set_is_blocked(set: ReplicaSet) -> String {
              make sure that its clients stay away, and run `redoubt group accept-loss` with --dir on a standby machine.",
             show_site(site)
         )
+    } else if set.lacks_majority() && is_alone_with_tls(set) {
+        "most machines do not answer, and had no TLS when they last did. If they still run without it, restart this machine with \
+         `tls-optional yes`. Otherwise start them."
+            .into()
     } else if set.lacks_majority() {
         MOST_ARE_DOWN.into()
     } else if let Phase::Following(source) = set.view.phase() {

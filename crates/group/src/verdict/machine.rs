@@ -1,6 +1,7 @@
 //! The findings about one machine. Each text follows its name.
 
 use super::{Finding, State, Status, disks};
+use crate::controller::reload_objection;
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Card, Code, Machine, Vitals, show_id};
 use membership::{Reason, Trouble};
@@ -241,7 +242,12 @@ pub(super) fn optional_tls(view: &View) -> Option<Finding> {
         (!titles.is_empty()).then(|| titles.join(", "))
     };
     let optional = titles(&|it| view.vitals(it.id).is_some_and(|it| it.is_tls_optional))?;
+    let distrust = view.cards().find_map(|card| {
+        let why = reload_objection(None, card.health.vitals.trust.as_ref()?, view.cards())?;
+        Some(format!("The certificates of {} do not fit the others'. {why}", card.me.title()))
+    });
     let text = match titles(&|it| !it.has_tls) {
+        _ if distrust.is_some() => distrust? + " Correct the files before you go on.",
         Some(plain) => format!(
             "The machines do not use TLS between them yet. Restart {plain} with certificates and tls-optional, one at a time."
         ),

@@ -90,9 +90,7 @@ impl Agent {
     pub fn trouble(&self) -> Option<Trouble> {
         let mut trouble = self.own_trouble()?;
         // A blocked machine refuses the commands that help a separate node, and only its verdict knows the other machines.
-        if self.facts.site.is_machine
-            && !matches!(trouble.reason, Reason::NotMember | Reason::DiskError | Reason::Standby)
-        {
+        if self.facts.site.is_machine && trouble.reason.has_remedy_in_verdict() {
             trouble.remedy = "`redoubt group status` shows what to do.".into();
         }
         Some(trouble)

@@ -76,7 +76,7 @@ pub struct State {
     records: Vec<(Arc<Record>, u64)>,
     /// The longest log that clients have been told of since the last announced loss.
     acknowledged: Vec<u8>,
-    loss_epoch: u64,
+    loss: Loss,
     violation: Option<&'static str>,
     left: Budget,
 }
@@ -157,6 +157,14 @@ impl Budget {
     }
 }
 
+/// Identifies an announced loss by its generation and epoch. Each generation counts epochs by itself.
+type Loss = (u64, u64);
+const NO_LOSS: Loss = (0, 0);
+
+fn loss_of(record: &Record) -> Loss {
+    if record.loss_epoch == 0 { NO_LOSS } else { (record.ballot.generation, record.loss_epoch) }
+}
+
 impl Node {
     fn serves(&self) -> bool {
         self.is_async_master()
@@ -170,8 +178,8 @@ impl Node {
         record.and_then(Record::master).is_some_and(|master| self.proposer.holds(master))
     }
 
-    fn loss_epoch(&self) -> u64 {
-        self.proposer.committed().map_or(0, |record| record.loss_epoch)
+    fn loss(&self) -> Loss {
+        self.proposer.committed().map_or(NO_LOSS, loss_of)
     }
 
     fn acked(&self, member: &Member) -> usize {
@@ -396,26 +404,22 @@ impl State {
             node.lead.has_lease |= offset > *node.lead.lease_offset.get_or_insert(node.log.len())
                 || (waived!(FreshLease) && node.proposer.awaited().next().is_none());
         }
-        if node.log[..offset].starts_with(&self.acknowledged)
-            && node.loss_epoch() == self.loss_epoch
-        {
+        if node.log[..offset].starts_with(&self.acknowledged) && node.loss() == self.loss {
             self.acknowledged = node.log[..offset].to_vec();
-        } else if !self.acknowledged.starts_with(&node.log[..offset])
-            && node.loss_epoch() >= self.loss_epoch
-        {
+        } else if !self.acknowledged.starts_with(&node.log[..offset]) && node.loss() >= self.loss {
             self.violation = Some("two masters have acknowledged different logs");
         }
     }
 
     fn judge(&self) -> Option<&'static str> {
         let lacks = |node: &Node| !node.log.starts_with(&self.acknowledged);
-        let counts = |record: &Record| record.is_on && record.loss_epoch == self.loss_epoch;
+        let counts = |record: &Record| record.is_on && loss_of(record) == self.loss;
         let mut records = self.current().iter().filter(|it| counts(&it.0));
         if records.any(|it| it.0.members.iter().filter_map(|it| self.holder(it)).any(lacks)) {
             return Some("a member lacks an acknowledged write");
         }
         let last = &self.current()[0].0;
-        if last.loss_epoch < self.loss_epoch {
+        if loss_of(last) < self.loss {
             return Some("a record from before a loss outranks the one that has announced it");
         }
         let is_outranked = |node: &Node| node.proposer.floor() < last.ballot;
@@ -423,7 +427,7 @@ impl State {
         {
             return Some("a record outranks the master that has switched off");
         }
-        let may_read = |node: &Node| node.lead.has_lease && node.loss_epoch() == self.loss_epoch;
+        let may_read = |node: &Node| node.lead.has_lease && node.loss() == self.loss;
         self.nodes.iter().any(|node| may_read(node) && lacks(node)).then_some("a stale read")
     }
 }
@@ -508,7 +512,7 @@ impl Model for Group {
             votes: (0..=voters).map(|id| Arc::new(Vote { id, ..Vote::default() })).collect(),
             records: Vec::new(),
             acknowledged: Vec::new(),
-            loss_epoch: 0,
+            loss: NO_LOSS,
             violation: None,
             left: self.budget,
         };
@@ -567,9 +571,9 @@ impl Model for Group {
         WAIVED.set(self.waived);
         let mut state = State { left: old.left.after(step)?, ..old.clone() };
         state.apply(old, step)?;
-        let loss_epoch = state.current()[0].0.loss_epoch;
-        if loss_epoch > state.loss_epoch {
-            (state.loss_epoch, state.acknowledged) = (loss_epoch, Vec::new());
+        let loss = loss_of(&state.current()[0].0);
+        if loss > state.loss {
+            (state.loss, state.acknowledged) = (loss, Vec::new());
         }
         for at in 0..self.nodes {
             if !Arc::ptr_eq(&state.nodes[at], &old.nodes[at])
@@ -615,7 +619,7 @@ impl Model for Group {
                 |group: &Group, state: &State| {
                     let serving =
                         state.nodes.iter().filter(|it| it.serves() && it.commit_offset() > 0);
-                    group.budget.takeovers == 0 || (state.loss_epoch > 0 && serving.count() > 1)
+                    group.budget.takeovers == 0 || (state.loss > NO_LOSS && serving.count() > 1)
                 },
             ),
             Property::sometimes(

@@ -85,6 +85,12 @@ fn sites(members: usize, nodes: usize, budget: Budget, rules: &[Rule]) {
 
 #[test]
 fn a_switch_moves_the_seats_to_another_site() {
+    sites(2, 2, Budget { reseatings: 1, ..base() }, &[]);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_switch_races_the_admission_of_its_target() {
     sites(1, 2, Budget { additions: 1, reseatings: 1, ..base() }, &[]);
 }
 

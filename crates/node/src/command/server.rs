@@ -272,6 +272,14 @@ impl Node {
                 CommandError::owned(SetError::not_applied("replication-mode", why).to_string())
             })?;
         }
+        // A machine's router and sentinel would go on with the old value.
+        if self.access.is_machine()
+            && prepared.config.tls_auth_clients_user != old.config.tls_auth_clients_user
+        {
+            let why = "change it in each machine's options, and restart one machine at a time";
+            let error = SetError::not_applied("tls-auth-clients-user", why);
+            return Err(CommandError::owned(error.to_string()));
+        }
         if prepared.config.dir != old.config.dir {
             prepared.config.dir = new_dir(self, &old.config, &prepared.config).map_err(|why| {
                 CommandError::owned(SetError::not_applied("dir", &why).to_string())

@@ -106,6 +106,8 @@ impl Scene {
         let (history, now_us) = (self.world.history.borrow(), self.world.now_us());
         let ops = history.0.iter().filter(|op| op.invoked_us >= since_us);
         let ops = ops.filter(|op| ips.contains(&op.server.ip()));
+        // A Sentinel client loses its connection when the master changes, and its request never ends.
+        let ops = ops.filter(|op| op.server.port() == 6379 || op.outcome != Outcome::Unknown);
         ops.map(|op| op.completed_us.min(now_us) - op.invoked_us).max().unwrap_or(0)
     }
 

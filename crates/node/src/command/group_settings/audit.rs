@@ -12,9 +12,10 @@ fn describe(args: &Args<'_>) -> String {
     let shown = |at: usize| -> &[u8] {
         let word = args.at(at);
         let is_shown = match () {
-            () if at < 2 || args.is(1, "deluser") => true,
-            () if args.is(1, "setuser") => {
-                at == 2 || !matches!(word, [b'>' | b'<' | b'#' | b'!', ..])
+            () if at < 2 => true,
+            // A password takes the place of a name that was forgotten.
+            () if args.is(1, "setuser") || args.is(1, "deluser") => {
+                !matches!(word, [b'>' | b'<' | b'#' | b'!', ..])
             }
             () if args.is(0, "config") => {
                 at.is_multiple_of(2)
@@ -41,7 +42,8 @@ mod tests {
     #[test]
     fn no_secret_is_shown() {
         for (sent, shown) in [
-            ("ACL SETUSER #a on >x <y #ab !cd ~k* +get", "ACL SETUSER #a on H H H H ~k* +get"),
+            ("ACL SETUSER a on >x <y #ab !cd ~k* +get", "ACL SETUSER a on H H H H ~k* +get"),
+            ("ACL SETUSER >x on", "ACL SETUSER H on"),
             ("acl deluser a b", "acl deluser a b"),
             (
                 "CONFIG SET requirepass x hz 20 masterauth y",
