@@ -59,9 +59,9 @@ groups:
           runbook_url: file:///usr/share/doc/redoubt/docs/guide/runbook.md#redoubtreplicalagging
 
       - alert: RedoubtNoQuorum
-        # Shards have no sentinels. Their data nodes report a missing majority once they need it.
+        # Shards have no sentinels. Their data nodes report a missing majority once they need it. A standby site has no votes.
         expr: >
-          min without (message) (redis_sentinel_master_ckquorum_status) == 0
+          (min without (message) (redis_sentinel_master_ckquorum_status) == 0 unless on (instance) redoubt_group_standby == 1)
           or (redoubt_sync_problem{reason="no-voter-majority"} and on (instance) redis_cluster_enabled == 1)
         for: 1m
         labels: { severity: critical }

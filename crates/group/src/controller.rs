@@ -14,7 +14,6 @@ mod clock_step;
 mod isolation;
 mod logging;
 mod readings;
-mod reload;
 mod response;
 mod steps;
 #[cfg(test)]
@@ -26,7 +25,6 @@ pub use action::{Action, At, ClusterAction, Command, Level, Logins, Publication,
 pub use clock_start::ClockStart;
 pub use clock_step::{ClockChoice, ClockStep};
 pub use readings::{Monitored, Options, Readings, Standing};
-pub use reload::reload_objection;
 pub use upkeep::DOWN_AFTER_MS;
 
 use crate::formation::{Answer, Formation, Input};

@@ -14,6 +14,7 @@ mod notes;
 mod placement;
 pub mod progress;
 mod redundancy;
+mod reload;
 mod sites;
 mod status;
 #[cfg(test)]
@@ -26,6 +27,7 @@ pub use disks::has_slow_disk;
 pub(crate) use machine::CLOCK_SECS;
 pub use machine::{is_impaired, with_disk_error};
 pub use notes::old_secrets;
+pub use reload::reload_objection;
 pub use sites::{show_lag, why_unsettled};
 pub use status::{Finding, Ports, Severity, StandbyStatus, State, Status};
 

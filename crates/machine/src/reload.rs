@@ -1,6 +1,6 @@
 //! SIGHUP on a machine: its roles take new certificates only if the other machines will accept them.
 
-use group::controller::reload_objection;
+use group::verdict::reload_objection;
 use group::wire::{Card, Trust, Vitals};
 use runtime::tls::{Disk, report_reload};
 use tls::ServerOptions;

@@ -1,7 +1,6 @@
 //! The findings about one machine. Each text follows its name.
 
-use super::{Finding, State, Status, disks};
-use crate::controller::reload_objection;
+use super::{Finding, State, Status, disks, reload_objection};
 use crate::view::{ReplicaSet, View};
 use crate::wire::{Card, Code, Machine, Vitals, show_id};
 use membership::{Reason, Trouble};
