@@ -63,9 +63,10 @@ class Application:
         assert wait_until(ran, "every job has run", 2 * RECOVERY, 0.5) == self.expected
 
 
-@pytest.mark.parametrize("shape", ["one", "shards"])
+@pytest.mark.parametrize(("shape", "rq_prefix"), [("one", "shop"), ("shards", "rq")])
 @pytest.mark.parametrize("way", ["restore", "restore --merge", "copy", "copy --merge"])
-def test_each_waiting_job_runs_once_with_its_data(world, way, shape):
+def test_each_waiting_job_runs_once_with_its_data(world, monkeypatch, way, shape, rq_prefix):
+    monkeypatch.setenv("RQ_KEY_PREFIX", rq_prefix)
     source, application = world.server(PRODUCT), Application(world)
     target = Group(world, shape, shards=2).start().machines[0]
     old, new = f"redis://{address(source)}", f"redis://:{PASSWORD}@{address(target)}"

@@ -78,6 +78,7 @@ TLS and logins:
   --admin-user NAME             The user that the password belongs to [default: default]
   --open-sentinel yes|no        Let clients find the master without a login [default: no]
   --sentinel-password PASSWORD  A further password with which they may do so
+  --sentinel-password-file FILE
 
 Failover and upkeep:
   --down-after-milliseconds MS  How long the master may be silent; `auto` begins at 500 and adapts

@@ -59,12 +59,25 @@ fn begins(key: &[u8], starts: &[&str]) -> bool {
     starts.iter().any(|start| key.starts_with(start.as_bytes()))
 }
 
+/// Whether the key is the set in which RQ lists its queues. The user may choose RQ's prefix.
+fn lists_rq_queues(key: &[u8], set: &structures::Set) -> bool {
+    let names_a_queue = |prefix: &[u8]| {
+        let start = [prefix, b":queue:"].concat();
+        set.iter().next().is_some_and(|member| member.with(|name| name.starts_with(&start)))
+    };
+    key == b"rq:queues" || key.strip_suffix(b":queues").is_some_and(names_a_queue)
+}
+
 /// The role of a key. `exists` tells whether its database has another key.
 pub fn role(key: &[u8], value: ValueRef<'_>, exists: &dyn Fn(&[u8]) -> bool) -> Role {
     use ValueRef::{Hash, List, Set, Str, Stream, Zset};
     let (start, last) = split(key);
     // The user may choose BullMQ's prefix.
     let is_bulls = || begins(key, &["bull:", "{bull"]) || exists(&[start, b":meta"].concat());
+    let is_rqs = |kind: &[u8]| {
+        find(key, kind)
+            .is_some_and(|at| &key[..at] == b"rq" || exists(&[&key[..at], b":queues"].concat()))
+    };
     let is_route = || find(key, &KOMBU_BINDING[..KOMBU_BINDING.len() - 1]).is_some();
     match (value, last) {
         (Str(_), b"id" | b"pc") if is_bulls() => Role::Counter,
@@ -78,14 +91,14 @@ pub fn role(key: &[u8], value: ValueRef<'_>, exists: &dyn Fn(&[u8]) -> bool) -> 
         }
         (Zset(_), b"delayed" | b"prioritized") if is_bulls() => Role::Jobs,
         (Zset(_), b"waiting-children" | b"repeat") if is_bulls() => Role::Dependents,
-        (Zset(_), _) if key.starts_with(b"rq:deferred:") => Role::Dependents,
+        (Zset(_), _) if is_rqs(b":deferred:") => Role::Dependents,
         (Hash(hash), b"meta") if hash.get(b"opts.maxLenEvents").is_some() => Role::Registry,
         (Hash(hash), [b'1'..=b'9', ..])
             if hash.get(b"opts").is_some() && hash.get(b"timestamp").is_some() && is_bulls() =>
         {
             Role::NumberedJob
         }
-        (Set(_), _) if key == b"rq:queues" || key == b"queues" => Role::Registry,
+        (Set(set), b"queues") if key == b"queues" || lists_rq_queues(key, set) => Role::Registry,
         (Zset(_), _) if key.ends_with(DRAMATIQ_HEARTBEATS) => Role::Registry,
         (Set(_), b"processes") if exists(b"queues") => Role::Transient,
         (Set(_) | Zset(_), _) if is_route() => Role::Transient,
@@ -100,7 +113,8 @@ pub fn role(key: &[u8], value: ValueRef<'_>, exists: &dyn Fn(&[u8]) -> bool) -> 
         (Zset(_), b"schedule" | b"retry") if start.is_empty() => Role::Jobs,
         (Zset(_), _)
             if key.ends_with(b"unacked_index")
-                || begins(key, &["rq:scheduled:", "arq:queue", "huey."]) =>
+                || is_rqs(b":scheduled:")
+                || begins(key, &["arq:queue", "huey."]) =>
         {
             Role::Jobs
         }
@@ -166,6 +180,24 @@ mod tests {
                 expected,
                 "{key}"
             );
+        }
+    }
+
+    #[test]
+    fn rqs_prefix_comes_from_its_set_of_queues() {
+        let (mut queues, zset) = (Set::new(), Zset::new());
+        queues.add(b"my:shop:queue:default", &Limits::default());
+        let (queues, zset) = (ValueRef::Set(&queues), ValueRef::Zset(&zset));
+        for (key, value, expected) in [
+            ("my:shop:queues", queues, Role::Registry),
+            ("my:shop:scheduled:default", zset, Role::Jobs),
+            ("my:shop:deferred:default", zset, Role::Dependents),
+            ("rq:scheduled:default", zset, Role::Jobs),
+            ("bank:queues", queues, Role::Other),
+            ("flights:scheduled:today", zset, Role::Other),
+        ] {
+            let exists = |it: &[u8]| it == b"my:shop:queues";
+            assert_eq!(role(key.as_bytes(), value, &exists), expected, "{key}");
         }
     }
 
