@@ -77,6 +77,7 @@ def test_a_worker_is_back_at_work(world, settings, troubles):
     print()
 
 
+@pytest.mark.alone  # A worker that lags behind its queue is not in BRPOP, and reconnects without noticing.
 @pytest.mark.parametrize("kind", ["redis", PRODUCT])
 def test_what_no_server_spares_a_worker_with_plain_settings(world, kind):
     """The two waits of docs/guide/clients.md that are Celery's own. When this fails Celery has changed, and that page has to."""

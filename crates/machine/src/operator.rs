@@ -55,7 +55,7 @@ impl Operator {
         timeout_secs: u64,
         terminal: Box<dyn Terminal>,
     ) -> Result<Operator, String> {
-        let mut reasons = Vec::new();
+        let (mut reasons, mut hint) = (Vec::new(), "");
         for at in seeds {
             match access.ask(&at, &Request::Status) {
                 Ok(Card { roster: Some(roster), me, .. }) => {
@@ -69,13 +69,15 @@ impl Operator {
                     "{at} has no group yet. {}",
                     printable(&card.problems.join(" "))
                 )),
-                Err(failure) => reasons.push(format!("{at}: {}.", explain(&failure))),
+                Err(failure) => {
+                    if matches!(failure, Failure::Unreachable(_)) {
+                        hint = "\nA machine that reaches no majority closes its client port. Its Sentinel port, by default 26379, and --dir still work.";
+                    }
+                    reasons.push(format!("{at}: {}.", explain(&failure)));
+                }
             }
         }
-        Err(format!(
-            "No machine of a group answers.\n  {}\nA machine that reaches no majority closes its client port. Its Sentinel port, by default 26379, and --dir still work.",
-            reasons.join("\n  ")
-        ))
+        Err(format!("Cannot connect to a group.\n  {}{hint}", reasons.join("\n  ")))
     }
 
     /// The group at the last look.

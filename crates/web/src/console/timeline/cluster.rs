@@ -56,7 +56,12 @@ impl Observer {
         for group in groups {
             if !self.shards.iter().any(|shard| shard.end.is_none() && shard.master == group.master)
             {
-                self.shards.push(Shard::new(group, members, members));
+                let mut shard = Shard::new(group, members, members);
+                // Just after a change of master, the table may still list replicas under the old one.
+                for former in self.shards.iter().filter(|it| it.winner() == Some(&group.master)) {
+                    shard.add_replicas(former.replicas.iter().chain([&former.master]));
+                }
+                self.shards.push(shard);
             }
         }
         self.shards.iter().filter_map(|shard| shard.explain(now, members)).collect()
@@ -94,8 +99,24 @@ impl Shard {
         }
     }
 
+    fn winner(&self) -> Option<&str> {
+        self.end.as_ref().and_then(|(_, winner)| winner.as_deref())
+    }
+
+    fn add_replicas<'a>(&mut self, nodes: impl IntoIterator<Item = &'a String>) {
+        for node in nodes {
+            if *node != self.master && !self.replicas.contains(node) {
+                self.replicas.push(node.clone());
+            }
+        }
+    }
+
     /// False once there is nothing more to follow.
     fn advance(&mut self, now: i64, members: &Arc<Members>, groups: &[&Group]) -> bool {
+        // Later polls describe the next change of master.
+        if self.winner().is_some_and(|winner| groups.iter().all(|group| group.master != winner)) {
+            return false;
+        }
         let own = groups.iter().find(|group| group.master == self.master);
         let is_flagged = self.note_flags(now, members);
         let master = live(members, &self.master);
@@ -112,12 +133,7 @@ impl Shard {
                 self.note(now, "console", "recovered", "Sees the master serve again".into());
                 self.end = Some((now, None));
             }
-            (None, Some(group)) => {
-                let is_new =
-                    |node: &&String| **node != self.master && !self.replicas.contains(node);
-                let joined: Vec<_> = group.nodes.iter().filter(is_new).cloned().collect();
-                self.replicas.extend(joined);
-            }
+            (None, Some(group)) => self.add_replicas(&group.nodes),
             (None, None) => {
                 let is_successor = |group: &&&Group| {
                     self.replicas.contains(&group.master) && group.epoch > self.epoch
@@ -207,7 +223,7 @@ impl Shard {
     }
 
     fn explain(&self, now: i64, members: &Members) -> Option<Failover> {
-        let winner = self.end.as_ref().and_then(|(_, winner)| winner.as_deref());
+        let winner = self.winner();
         if self.flagged.is_none() && winner.is_none() {
             return None;
         }
@@ -379,5 +395,31 @@ impl Shard {
             (1, replica) => format!("The shard kept one replica: {replica}."),
             (count, replicas) => format!("The shard kept {count} replicas: {replicas}."),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_of_two_quick_changes_of_master_has_its_own_account() {
+        let (members, mut observer) = (Arc::new(Members::new()), Observer::default());
+        let mut poll = |epoch: u64, nodes: &[&str]| {
+            let mut overview = Overview::new(&members);
+            overview.layout = Layout::Cluster;
+            overview.groups = vec![Group {
+                master: nodes[0].into(),
+                nodes: nodes.iter().map(ToString::to_string).collect(),
+                slots: vec![(0, 16383)],
+                epoch,
+                ..Group::default()
+            }];
+            let found = observer.advance(epoch as i64 * 1000, &members, &overview).into_iter();
+            found.map(|it| it.old_master + &it.new_master.unwrap()).collect::<Vec<_>>()
+        };
+        assert!(poll(1, &["a", "b", "c"]).is_empty());
+        assert_eq!(poll(2, &["b"]), ["ab"]);
+        assert_eq!(poll(3, &["c"]), ["bc"]);
     }
 }
