@@ -35,9 +35,14 @@ class Disk:
             pytest.skip(f"no {kind} to be had: {mounted.stderr}")
         self.is_frozen = False
 
+    def mount_point(self):
+        """If the disk were not mounted, a fault would hit the host's file system."""
+        assert self.dir.is_mount()
+        return self.dir
+
     def fill(self):
         """Takes all room that is left; returns the file that has it."""
-        ballast = self.dir / "ballast"
+        ballast = self.mount_point() / "ballast"
         with ballast.open("ab", buffering=0) as file, contextlib.suppress(OSError):
             while file.write(b"x" * 4096):
                 pass
@@ -46,7 +51,7 @@ class Disk:
     def freeze(self, how=True):
         """All writes wait, or go on."""
         if how != self.is_frozen:
-            subprocess.run(["fsfreeze", "--freeze" if how else "--unfreeze", self.dir], check=True)
+            subprocess.run(["fsfreeze", "--freeze" if how else "--unfreeze", self.mount_point()], check=True)
         self.is_frozen = how
 
     def make_read_only(self):
@@ -54,7 +59,7 @@ class Disk:
 
     def cut_power(self):
         """What was not synced is lost. Every call on it fails from here on."""
-        folder = os.open(self.dir, os.O_RDONLY)
+        folder = os.open(self.mount_point(), os.O_RDONLY)
         try:
             fcntl.ioctl(folder, FS_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
         finally:
