@@ -190,6 +190,7 @@ def promotions(machines):
 
 
 @FULL
+@pytest.mark.alone
 @pytest.mark.parametrize("shape", ["three", "shard"])
 @pytest.mark.parametrize("victims, control, changes", [
     ([0], "1000 3000 200", 1), ([1], "1000 3000 200", 0), ([0, 1, 2], "1000 10000 3000", 0),
