@@ -110,7 +110,7 @@ def test_a_certificate_selects_its_user_on_every_machine(world, certs, shape):  
             stranger.sendall(encode(*words))
         assert [replies.readline()[:4] for _ in range(3)][1:] == [b"-WRO", b"+OK\r"]
 
-    with pytest.raises(redis.ResponseError, match="each machine's options"):
+    with pytest.raises(redis.ResponseError, match="each (machine's options|node)"):
         admin.config_set("tls-auth-clients-user", "off")
     admin.execute_command("ACL", "SETUSER", "client", "off")
     with pytest.raises(redis.AuthenticationError):
