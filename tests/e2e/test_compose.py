@@ -267,6 +267,8 @@ def test_swapped_addresses(compose):
     compose.never_time_out()
     compose.up([second, first, *others])
     begun = time.monotonic()
+    # The sentinels first name the master's old address, where the other node refuses writes.
+    compose.wait_master(but=compose.redis)
     assert compose.incr() == 2
     # And so it stays.
     master = compose.master()
