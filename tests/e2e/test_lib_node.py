@@ -66,6 +66,7 @@ def test_bullmq(world):
     assert not errors, errors
 
 
+@pytest.mark.alone  # The suite times locks that last under a second.
 def test_redlocks_own_suite(world):
     """The tests that redlock's package brings: one server and three, over node-redis 3 and ioredis 4."""
     home = packages("E2E_NODE_REDLOCK")
