@@ -49,7 +49,7 @@ SUITES = {
     "redis-py": Suite(
         "E2E_REDIS_PY", ["-m", "not onlycluster and not redismod", *(f"tests/test_{name}.py" for name in REDIS_PY)],
         900,
-        "test_(hotkeys|slowlog|latency|acl_log)|TestLock::.*(timeout|extend|reacquire|release_lock_error)",
+        "test_(hotkeys|slowlog|latency|acl_log)|TestLock::.*(timeout|extend|reacquire|release_lock_error)|TestSubkey",
         # The suite skips the commands of Redis 8 unless it reads that version.
         {"E2E_SUITE_VERSION": "8.8.0"},
     ),
