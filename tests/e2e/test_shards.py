@@ -10,6 +10,7 @@ from redis.cluster import RedisCluster
 from harness import PATIENCE, Raw, RespError, free_port, redoubt_binary, wait_until
 from node_support import ENVIRONMENT, PASSWORD, SETTLE, Jobs, found, remarks
 from shards_support import Shards
+from test_standby_site import OWN_DB, Counter
 from test_up import Up
 from web import request
 
@@ -55,6 +56,20 @@ def test_one_shard_has_whole_and_spread_databases_and_outlives_its_master(world)
     master.kill9()
     assert cache.flushdb() and cache.dbsize() == 0
     assert queue.lmove("jobs", "work") == "a"
+
+
+@pytest.mark.full
+def test_clients_stay_connected_while_a_shard_is_drained_and_formed_again(world):
+    shards = Shards(world, 2, "--spread", OWN_DB).start()
+    master = shards.members(2)[0]
+    link = Raw(master.ip, master.data_port)
+    assert not isinstance(link.command("HELLO", 2, "AUTH", "default", PASSWORD, "ROUTER"), RespError)
+    counters = [Counter(world, machine, f"count{n}") for n, machine in enumerate(shards.machines * 2)]
+    for count in (1, 2, 1, 2, 1):
+        shards.group("shards", count, "--yes")
+    assert [it.error for it in counters] == [None] * len(counters)
+    # A router would still take this connection for one to the first shard 2.
+    assert link.socket.recv(1) == b""
 
 
 @pytest.mark.full

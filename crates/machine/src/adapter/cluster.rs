@@ -48,6 +48,16 @@ impl Cluster {
 
     /// Returns a line for the log.
     fn take(&mut self, node: &Node, action: &Planned) -> Result<String, String> {
+        let shard = || node.slots.call_cluster(|machine, _| machine.my_shard());
+        let (before, line) = (shard(), self.carry_out(node, action));
+        if shard() != before {
+            // A router asks for the shard once per connection, and would look for its sessions in the old one.
+            node.clients.close_routers();
+        }
+        line
+    }
+
+    fn carry_out(&mut self, node: &Node, action: &Planned) -> Result<String, String> {
         let start_shard = |number| {
             node.slots.call_cluster(|machine, now| machine.start_shard(now, new_shard(number)))?;
             // Its routers' sessions belong to the shard that it has left.

@@ -88,6 +88,14 @@ impl Clients {
         }
     }
 
+    /// Closes the connections of routers, which keep their clients and connect again.
+    pub fn close_routers(&self) {
+        for client in self.all().iter().filter(|it| it.is_router.load(Ordering::Relaxed)) {
+            client.router.interrupt();
+            self.kill(client);
+        }
+    }
+
     /// Closes the connections that get pushes.
     pub(crate) fn close_listeners(&self, with_routers: bool) {
         for client in self.all() {
