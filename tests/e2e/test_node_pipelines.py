@@ -67,7 +67,9 @@ def test_no_transaction_on_another_shard_overtakes_a_pop(world):
     for key in keys:
         pipeline(client, "DEL jobs")
         client.send(b"".join(encode(*line.split()) for line in ["BLPOP jobs 0", "MULTI", f"INCR {key}", "EXEC"]))
-        assert is_silent(client) and pipeline(producer, f"INCR {key}", "RPUSH jobs a") == [1, 1]
+        assert is_silent(client) and pipeline(producer, f"INCR {key}") == [1]
+        # In one pipeline, this could run before the INCR on the other shard.
+        assert pipeline(producer, "RPUSH jobs a") == [1]
         assert [client.read() for _ in range(4)] == [[b"jobs", b"a"], b"OK", b"QUEUED", [2]]
 
 
