@@ -4,8 +4,9 @@ import signal
 
 import pytest
 
+from group_shapes import Group
 from harness import free_port, wait_until
-from node_support import PASSWORD, SETTLE, found, master_of, plan, wait_whole
+from node_support import PASSWORD, SETTLE, found, master_of, plan, remarks, wait_whole
 from sync_support import others, redoubt
 from test_tls import make
 from web import probe, scrape, value, wait_probe
@@ -153,3 +154,10 @@ def test_a_certificate_near_its_end_warns_until_it_is_reloaded(world):
     for machine in machines:
         machine.send_signal(signal.SIGHUP)
     wait_until(lambda: not machines[0].status()["findings"], "the warning ends", SETTLE, 0.2)
+
+
+def test_the_status_names_the_setting_that_keeps_a_machine_from_counting(world):
+    group = Group(world, "three").start()
+    group.plan("--replica-priority", 0).start()
+    group.until("the machine is no member", lambda status: "not-member" in remarks(status))
+    assert "its replica-priority is 0. Raise that if it should count." in group.run("status", code=1)

@@ -3,7 +3,7 @@
 use comfy_table::{CellAlignment, Table, presets};
 use group::verdict::{Severity, State, show_lag};
 use group::view::View;
-use group::wire::{Card, Code, Machine, show_id, show_site};
+use group::wire::{Card, Machine, show_id, show_site};
 use machine::operator::{Operator, explain};
 use serde_json::json;
 use std::process::ExitCode;
@@ -101,10 +101,7 @@ pub fn show(operator: &Operator, as_json: bool, is_strict: bool) -> ExitCode {
         text += "\n\n";
         text.extend(table.lines().map(|line| format!("{}\n", line.trim_end())));
         text.extend(shards.map(super::shards::summary));
-        // The table shows which machines are no copies.
-        let findings =
-            verdict.findings.iter().filter(|it| it.code != Code::NoCopy || it.machine.is_none());
-        for (index, it) in findings.enumerate() {
+        for (index, it) in verdict.findings.iter().enumerate() {
             text += if index == 0 { "\n" } else { "" };
             text += if it.severity == Severity::Warning { "Warning: " } else { "" };
             text += &format!("{}\n", it.text);
