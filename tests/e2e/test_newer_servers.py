@@ -92,6 +92,15 @@ def test_links(world, kinds):
     assert replica.info("stats")["sync_full"] == "0"
 
 
+def test_a_replica_without_field_ttls_loses_a_field_when_it_expires_on_the_master(world):
+    master = world.server(PRODUCT)
+    replica = world.server("redis-7.2", f"replicaof 127.0.0.1 {master.port}")
+    replica.wait_link_up()
+    master.cmd("HSET", "h", "brief", 1, "lasting", 1)
+    master.cmd("HPEXPIRE", "h", 200, "FIELDS", 1, "brief")
+    wait_until(lambda: replica.cmd("HKEYS", "h") == ["lasting"], "the master has deleted the field unasked")
+
+
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.full
 def test_a_failover_in_a_mixed_group(world, kind):
