@@ -55,8 +55,8 @@ enum Shortcut {
 
 struct Handshake {
     socket: Socket,
-    /// The challenge that has not been answered yet, and the request that follows a proof.
-    challenge: Option<(Challenge, Vec<u8>)>,
+    /// The challenge that has not been answered yet.
+    challenge: Option<Challenge>,
     request: Buffer,
     reply: Buffer,
 }
@@ -242,10 +242,10 @@ impl Upstream {
                     Buffer::default(),
                 );
                 let channels = frame::command(["ROUTER", "CHANNELS", VERSION, &timeout_ms, &ids]);
-                let challenge = self.challenge(node).map(|it| (it, channels.clone()));
-                request.extend(
-                    &challenge.as_ref().map_or(channels, |it| frame::command(it.0.command())),
-                );
+                let challenge = self.challenge(node);
+                challenge.iter().for_each(|it| request.extend(&frame::command(it.command())));
+                // This has no secret, so it need not wait for the proof.
+                request.extend(&channels);
                 self.trunks.insert(Outbound {
                     node,
                     ids,
@@ -439,7 +439,7 @@ impl Handshake {
         while self.socket.is_readable {
             self.socket.read(&mut self.reply, scratch, REPLY_BYTES_MAX)?;
             if let Some(end) = self.reply.iter().position(|byte| *byte == b'\n')
-                && let Some((challenge, request)) = self.challenge.take()
+                && let Some(challenge) = self.challenge.take()
             {
                 let line = self.reply[..end].trim_ascii_end();
                 let verdict = challenge.check(line.get(1..).unwrap_or_default());
@@ -447,7 +447,6 @@ impl Handshake {
                     return Err(io::Error::other(verdict.to_string()));
                 }
                 self.reply.consume(end + 1);
-                self.request.extend(&request);
             }
             if self.reply.contains(&b'\n') || self.reply.len() > REPLY_BYTES_MAX {
                 return Ok(true);

@@ -30,7 +30,7 @@ pub enum Setup {
     Database,
     /// Shows whether the node needs a login, or else its role.
     Probe,
-    /// Must succeed before anything else is sent: Redis 8.8 may not answer a failed AUTH inside a pipeline.
+    /// On a socket it must succeed before anything else is sent: Redis 8.8 may not answer a failed AUTH inside a pipeline.
     Login,
     /// Shows the ID of a node that has not confirmed it.
     Identify,
@@ -71,6 +71,13 @@ pub struct Gate {
 impl Gate {
     pub(super) fn is_confirmed(&self) -> bool {
         self.is_confirmed
+    }
+
+    /// Whether the waiting commands would do no harm after a failed login. Redoubt answers such a login inside a pipeline.
+    fn may_follow_login(&self) -> bool {
+        self.waiting.iter().all(|(setup, ..)| {
+            matches!(setup, Setup::Login | Setup::Restore | Setup::Verify | Setup::Ignore)
+        })
     }
 
     /// Drops the waiting commands of one kind.
@@ -147,9 +154,12 @@ impl Link {
     }
 
     fn open_gate(&mut self) {
+        let sends_all =
+            self.is_channel && !self.gate.is_unidentified && self.gate.may_follow_login();
         self.gate.is_closed = false;
         for (setup, bytes, own_age_ms) in std::mem::take(&mut self.gate.waiting) {
             self.send_or_hold(setup, &bytes, own_age_ms);
+            self.gate.is_closed &= !sends_all;
         }
     }
 
@@ -189,15 +199,12 @@ impl Session {
     /// A new link has a channel whose handshake is complete. True if the session needs a step.
     pub fn confirm_link(&mut self, cx: &Context, at: usize) -> bool {
         let link = &mut self.links[at];
-        let is_simple = |(setup, ..): &(Setup, _, _)| {
-            matches!(setup, Setup::Login | Setup::Restore | Setup::Verify)
-        };
         // A request in flight cannot time out before its link does.
         let is_confirmed = cx.settings.hold_timeout_ms >= SETUP_MS
             && !cx.topology.is_down(link.node)
             && !(self.has_lost_link || self.is_guarded)
             && (cx.settings.shape.is_cluster() || !self.state.subscriber.is_active())
-            && link.gate.waiting.iter().all(is_simple);
+            && link.gate.may_follow_login();
         if is_confirmed {
             (link.gate.is_confirmed, link.gate.is_unidentified) = (true, false);
             link.open_gate();

@@ -123,8 +123,7 @@ pub(super) fn take_handshake(
     let is_handshake = args.len() == 5
         && args.is(0, "router")
         && args.is(1, "channels")
-        && reply.is_empty()
-        && conn.session.info.net_out.load(Relaxed) == conn.session.proof_bytes
+        && conn.session.info.net_out.load(Relaxed) + reply.len() as u64 == conn.session.proof_bytes
         && conn.stream.tcp().is_some()
         && node.sentinel().is_none();
     if !is_handshake {
