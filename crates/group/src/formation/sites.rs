@@ -5,7 +5,7 @@ use crate::wire::{Card, Id, MACHINES_MIN, Machine, Roster, active_site, show_sit
 use std::cmp::Reverse;
 
 /// The pause between two cards to a machine of the other site, unless there is news.
-pub const DISTANT_CARD_MS: u64 = 15_000;
+pub const DISTANT_CARD_MS: u64 = 20_000;
 /// How long [`Request::PrepareSwitch`](crate::wire::Request::PrepareSwitch) counts. The operator's tool repeats it.
 const SWITCH_MS: u64 = 15_000;
 

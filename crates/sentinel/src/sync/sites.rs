@@ -10,7 +10,7 @@ use crate::model::{Master, Node};
 use membership::{Record, Summary, Voter};
 
 /// How often a node of the other site is asked for its report, if it has announced no change.
-pub(super) const DISTANT_POLL_MS: u64 = 8000;
+pub(super) const DISTANT_POLL_MS: u64 = 10_000;
 
 /// A hello may have arrived before the roster told where its sender is.
 pub(crate) fn forget_distant_peers(c: &mut Core, m: &mut Master) {
