@@ -284,6 +284,7 @@ impl SyncDriver {
         self.settle_loss(ha);
         self.bind_link(ha, now);
         self.redial_after_isolation(ha, now);
+        ha.commit.replicas().set_standbys(&self.agent.standbys());
 
         self.file.journal.clone_from(self.agent.proposer().journal());
         self.save(now, disk);

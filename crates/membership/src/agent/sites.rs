@@ -4,7 +4,8 @@
 //! of master, the same rule moves the seats to the new master's site, and then drops the other site's members.
 
 use super::Agent;
-use crate::{Member, Poll, Reason, Record, Summary, Trouble};
+use crate::{Id, Member, Poll, Reason, Record, Summary, Trouble};
+use std::collections::BTreeSet;
 
 /// What only the node of a machine needs.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +26,15 @@ impl Agent {
         self.record().is_some_and(|record| record.site() != self.facts.site.name)
             && !self.is_member()
             && !self.facts.site.is_switch_target
+    }
+
+    /// The incarnations that this master neither waits for nor would admit, because of their site. Empty on any other node.
+    pub fn standbys(&self) -> BTreeSet<Id> {
+        let Some(record) = self.proposer.tenure().and(self.proposer.committed()) else {
+            return BTreeSet::new();
+        };
+        let distant = self.roster.iter().filter(|it| !it.1.may_join_in(&self.facts.site.name));
+        distant.map(|(id, _)| *id).filter(|id| !record.has_incarnation(*id)).collect()
     }
 
     pub(super) fn is_local(&self, member: &Member) -> bool {

@@ -36,6 +36,7 @@ struct Mark {
     /// Present if it takes part in sync mode: its incarnation, and how far it is behind.
     member: Option<(u64, Lag)>,
     round_trips: RoundTrips,
+    is_standby: bool,
 }
 
 /// Acknowledged offsets of all attached replicas. Shared between threads.
@@ -74,6 +75,7 @@ impl Watermarks {
             online: false,
             member: None,
             round_trips: RoundTrips::default(),
+            is_standby: false,
         });
     }
 
@@ -149,6 +151,18 @@ impl Watermarks {
             let due = std::mem::replace(&mut mark.served_at, now) + TURN_MS;
             mark.member.iter_mut().for_each(|(_, lag)| lag.excuse(due, now));
         });
+    }
+
+    /// Names the incarnations in the standby site that no write waits for.
+    pub fn set_standbys(&self, incarnations: &BTreeSet<u64>) {
+        for mark in self.lock().iter_mut() {
+            mark.is_standby = mark.member.is_some_and(|(id, _)| incarnations.contains(&id));
+        }
+    }
+
+    /// Whether the last [`Watermarks::set_standbys`] has named the replica on this connection.
+    pub fn is_standby(&self, conn: ConnId) -> bool {
+        self.lock().iter().any(|mark| mark.conn == conn && mark.is_standby)
     }
 
     /// The incarnations whose worker is held up, so that they get nothing and their acknowledgements are not read.
@@ -276,6 +290,20 @@ mod tests {
         assert_eq!(excess_ms(1060), [(20, 160)]);
         marks.ack_as_member(ConnId(2), MonoMs(1070), 20, 6);
         assert_eq!(excess_ms(1100), []);
+    }
+
+    #[test]
+    fn a_replica_is_a_standby_only_while_its_incarnation_is_named() {
+        let marks = Watermarks::new();
+        for id in 1..=2 {
+            marks.attach(ConnId(id), MonoMs(0));
+            marks.ack_as_member(ConnId(id), MonoMs(0), 10 * id, 5);
+        }
+        let standbys = |named: &[u64]| {
+            marks.set_standbys(&named.iter().copied().collect());
+            [1, 2].map(|id| marks.is_standby(ConnId(id)))
+        };
+        assert_eq!([standbys(&[20, 30]), standbys(&[])], [[false, true], [false, false]]);
     }
 
     #[test]

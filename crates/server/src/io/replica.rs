@@ -99,11 +99,15 @@ pub struct ReplicaFeed {
     offset_seen: Option<u64>,
     /// When a turn was last reported to the watermarks.
     served_at: MonoMs,
-    /// Present if its reader is a machine's backup.
-    pace: Option<Pace>,
+    /// Its reader is a machine's backup.
+    is_backup: bool,
+    /// Its reader was in the standby site at the last report of a turn.
+    is_standby: bool,
+    pace: Pace,
 }
 
-/// Lets the log collect for a backup follower, which no client waits for. Otherwise each write would wake one more process.
+/// Lets the log collect for a backup follower or a standby, which no client waits for. Otherwise each write would cost one more
+/// send, and wake one more process.
 #[derive(Default)]
 struct Pace {
     fed_at: MonoMs,
@@ -168,7 +172,9 @@ impl ReplicaFeed {
             stuck_since: None,
             offset_seen: None,
             served_at: MonoMs(0),
-            pace: None,
+            is_backup: false,
+            is_standby: false,
+            pace: Pace::default(),
         }
     }
 
@@ -177,9 +183,9 @@ impl ReplicaFeed {
         self.step = Step::Snapshot { queue, current: None, trailer };
     }
 
-    /// Sends the log from here on. See [`Pace`] for `is_paced`.
-    pub fn start_stream(&mut self, cursor: Cursor, is_paced: bool) {
-        self.pace = is_paced.then(Pace::default);
+    /// Sends the log from here on. See [`Pace`] for `is_backup`.
+    pub fn start_stream(&mut self, cursor: Cursor, is_backup: bool) {
+        self.is_backup = is_backup;
         self.step = Step::Log { cursor, chunks: Vec::new() };
     }
 
@@ -274,7 +280,9 @@ pub fn pump(node: &Node, conn: &mut Conn, now: MonoMs, sent_total: &mut u64) -> 
     let result = pump_feed(node, conn, &mut feed, now, sent_total);
     if now.since(feed.served_at) >= SERVED_PERIOD_MS {
         feed.served_at = now;
-        node.ha.commit().replicas().note_served(ConnId(conn.session.id()), now);
+        let (replicas, id) = (node.ha.commit().replicas(), ConnId(conn.session.id()));
+        replicas.note_served(id, now);
+        feed.is_standby = replicas.is_standby(id);
     }
     let is_stuck = *sent_total == before && feed.has_data_to_send(conn);
     feed.stuck_since = is_stuck.then(|| feed.stuck_since.unwrap_or(now));
@@ -304,9 +312,10 @@ fn pump_feed(
         Flush::Broken => return Pumped::Broken,
     }
     // Before a handover or an exit, writes are paused and nothing is kept back.
-    if let (Some(pace), Step::Log { cursor, .. }) = (&mut feed.pace, &feed.step)
+    if (feed.is_backup || feed.is_standby)
+        && let Step::Log { cursor, .. } = &feed.step
         && let Some(position) = cursor.position()
-        && let Some(due_at) = pace.hold(node.log.offset().saturating_sub(position), now)
+        && let Some(due_at) = feed.pace.hold(node.log.offset().saturating_sub(position), now)
         && !(node.base.shutdown.is_running() || node.ha.paused(node.base.now().unix(), true))
     {
         return Pumped::Later(due_at);

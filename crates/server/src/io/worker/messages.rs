@@ -163,11 +163,11 @@ impl EventLoop {
             }
             ReplicaTask::Stream(cursor) => {
                 // Only a machine keeps the unarchived log through a crash.
-                let is_paced = conn.session.info.follower.load(Ordering::Relaxed)
+                let is_backup = conn.session.info.follower.load(Ordering::Relaxed)
                     && self.shared.node.log.expects_backup();
                 conn.feed
                     .get_or_insert_with(|| Box::new(ReplicaFeed::new()))
-                    .start_stream(cursor, is_paced);
+                    .start_stream(cursor, is_backup);
             }
         }
         if self.conns.contains(at) {
