@@ -129,3 +129,32 @@ def test_no_acknowledged_task_is_lost_and_the_worker_stays(world, folder, name, 
         shutil.rmtree(path)
     example.stack.compose("up")
     example.verify()
+
+
+def test_the_applications_keep_their_sentinel_settings_on_three_machines(world):
+    """The route that docs/guide/containers.md gives under "From a Sentinel compose file"."""
+    example = Example(world, "compose-sentinel", "mymaster", "masterpass")
+    stack, sentinels = example.stack, [service for service in example.servers if service not in example.data]
+    example.compose("up", example.servers)
+    example.wait_master(example.data)
+    stack.compose("up")
+    example.verify()
+    spec = {
+        "command": "node --peers node-1,node-2,node-3 --open-sentinel", "stop_grace_period": "30s",
+        "environment": {"REDOUBT_PASSWORD": "masterpass"},
+    }
+    machines = [Service(stack, f"node-{n}", dict(spec)) for n in (1, 2, 3)]
+    stack.services.update({machine.name: machine for machine in machines})
+    example.compose("up", machines)
+    status = "node-1", "redoubt", "group", "status", "--dir", "/data"
+    wait_until(lambda: "mymaster: ok" in stack.execute(*status), "the new group is ok", RECOVERY, 0.3)
+    stack.compose("stop", "web", "worker")
+    machines[0].spec["environment"] = {**spec["environment"], "REDISCLI_SOURCE_AUTH": "masterpass"}
+    copy = "backup", "copy", "redis-master:6379", "--to", "node-1:6379", "--with-settings"
+    assert "the target has its keys" in stack.execute("node-1", "redoubt", *copy)
+    example.compose("stop", example.servers)
+    for machine, sentinel in zip(machines, sentinels, strict=True):
+        machine.names.append(sentinel.name)
+    example.data = machines
+    stack.compose("start", "web", "worker")
+    example.verify()

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from harness import redoubt_binary, wait_until
+from harness import free_port, redoubt_binary, wait_until
 from node_support import ENVIRONMENT, PASSWORD, SETTLE, found
 from shards_support import Shards
 
@@ -39,3 +39,11 @@ def test_any_port_or_the_directory_will_do(world, has_shards):
         other.kill9()
     words = "group", "status", *ways[0]
     wait_until(lambda: "blocked" in tool(*words, code=None, REDOUBT_PASSWORD=PASSWORD), "it shows the outage", SETTLE)
+
+
+def test_only_a_closed_port_gets_the_hint_about_a_lost_majority(world):
+    machine = found(world)[0]
+    refused = tool("group", "status", f"{machine.ip}:{machine.port}", code=1, REDOUBT_PASSWORD="wrong")
+    closed = tool("group", "status", f"{machine.ip}:{free_port()}", code=1, REDOUBT_PASSWORD=PASSWORD)
+    assert all("Cannot connect to a group." in text for text in (refused, closed))
+    assert ["reaches no majority" in text for text in (refused, closed)] == [False, True]
