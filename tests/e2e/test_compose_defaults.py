@@ -150,7 +150,7 @@ def test_the_applications_keep_their_sentinel_settings_on_three_machines(world):
     wait_until(lambda: "mymaster: ok" in stack.execute(*status), "the new group is ok", RECOVERY, 0.3)
     stack.compose("stop", "web", "worker")
     machines[0].spec["environment"] = {**spec["environment"], "REDISCLI_SOURCE_AUTH": "masterpass"}
-    copy = "backup", "copy", "redis-master:6379", "--to", "node-1:6379", "--with-settings"
+    copy = "backup", "copy", "redis-master:6379", "--to", "node-1:6379", "--with-settings", "--yes"
     assert "the target has its keys" in stack.execute("node-1", "redoubt", *copy)
     example.compose("stop", example.servers)
     for machine, sentinel in zip(machines, sentinels, strict=True):

@@ -186,6 +186,8 @@ def test_a_password_that_a_restart_has_not_changed_fails_the_status(world):
 
     machine.start()
     assert codes() == set()
+    # Until the group has stored its users, a restart does change the password.
+    machine.wait_log("has changed the group: acl setuser default")
     machine.password = "better"
     machine.restart()
     wait_until(lambda: codes() == {"ignored-password"}, "the status fails")
