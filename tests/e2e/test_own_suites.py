@@ -50,8 +50,9 @@ SUITES = {
         "E2E_REDIS_PY", ["-m", "not onlycluster and not redismod", *(f"tests/test_{name}.py" for name in REDIS_PY)],
         900,
         "test_(hotkeys|slowlog|latency|acl_log)|TestLock::.*(timeout|extend|reacquire|release_lock_error)|TestSubkey",
-        # The suite skips the commands of Redis 8 unless it reads that version.
-        {"E2E_SUITE_VERSION": "8.8.0"},
+        # The suite skips the commands of Redis 8 unless it reads that version. Its tests of subkeys give a SUBSCRIBE 10 ms,
+        # and take a later confirmation for a missing event.
+        {"E2E_SUITE_VERSION": "8.8.0", "E2E_SUITE_PATIENT": "TestSubkeyNotifications"},
     ),
 }
 

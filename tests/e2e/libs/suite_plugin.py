@@ -3,7 +3,7 @@
 E2E_SUITE_WITHOUT names modules that the suite shall not find, though they are installed. E2E_SUITE_VERSION is the version
 that it shall read in INFO, so that it skips nothing. E2E_SUITE_PORTS, as `FROM:TO`, redirects a port that is fixed in the suite.
 E2E_SUITE_LOCK names a file that is locked during each command that changes settings or users, and during each test whose
-name matches E2E_SUITE_CALM.
+name matches E2E_SUITE_CALM. A test whose name contains E2E_SUITE_PATIENT waits at least half a second for a Pub/Sub message.
 """
 
 import contextlib
@@ -42,6 +42,19 @@ def pytest_runtest_protocol(item):
     calm = os.environ.get("E2E_SUITE_CALM")
     with _locked(calm and re.search(calm, item.nodeid.partition("[")[0])):
         return (yield)
+
+
+@pytest.fixture(autouse=True)
+def _patience(request, monkeypatch):
+    if (name := os.environ.get("E2E_SUITE_PATIENT")) and name in request.node.nodeid:
+        from redis.client import PubSub
+
+        get_message = PubSub.get_message
+
+        def patiently(self, ignore_subscribe_messages=False, timeout=0.0):
+            return get_message(self, ignore_subscribe_messages, max(timeout, 0.5))
+
+        monkeypatch.setattr(PubSub, "get_message", patiently)
 
 
 def pytest_configure():
