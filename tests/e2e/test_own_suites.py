@@ -3,7 +3,7 @@
 No test is run twice: the plugin that the suites' `flaky` marks need is not installed. libs/failovers_known.tsv has the
 expected failures. `cargo xtask e2e test_own_suites --against redis` shows which of them Redis has too.
 
-No master is killed during CONFIG SET or a change of users, which a failover would answer by closing the connection.
+No master is killed during commands like CONFIG SET or CLIENT KILL, which a failover would answer by closing the connection.
 """
 
 import fnmatch

@@ -2,8 +2,8 @@
 
 E2E_SUITE_WITHOUT names modules that the suite shall not find, though they are installed. E2E_SUITE_VERSION is the version
 that it shall read in INFO, so that it skips nothing. E2E_SUITE_PORTS, as `FROM:TO`, redirects a port that is fixed in the suite.
-E2E_SUITE_LOCK names a file that is locked during each command that changes settings or users, and during each test whose
-name matches E2E_SUITE_CALM. A test whose name contains E2E_SUITE_PATIENT waits at least half a second for a Pub/Sub message.
+E2E_SUITE_LOCK names a file that is locked during each administrative command, and during each test whose name matches
+E2E_SUITE_CALM. A test whose name contains E2E_SUITE_PATIENT waits at least half a second for a Pub/Sub message.
 """
 
 import contextlib
@@ -17,6 +17,7 @@ import pytest
 for name in filter(None, os.environ.get("E2E_SUITE_WITHOUT", "").split(",")):
     sys.modules[name] = None
 
+_UNLOGGED = ("ACL", "CONFIG", "CLIENT KILL", "CLIENT PAUSE", "CLIENT UNPAUSE", "CLIENT UNBLOCK", "SAVE", "BG")
 _results = {}
 _locks = []
 
@@ -74,7 +75,7 @@ def pytest_configure():
         execute = redis.Redis.execute_command
 
         def locked(self, *args, **options):
-            with _locked(args[0] in ("CONFIG SET", "ACL SETUSER", "ACL DELUSER")):
+            with _locked(str(args[0]).startswith(_UNLOGGED)):
                 return execute(self, *args, **options)
 
         redis.Redis.execute_command = locked
