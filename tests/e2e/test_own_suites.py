@@ -3,7 +3,7 @@
 No test is run twice: the plugin that the suites' `flaky` marks need is not installed. libs/failovers_known.tsv has the
 expected failures. `cargo xtask e2e test_own_suites --against redis` shows which of them Redis has too.
 
-No master is killed during commands like CONFIG SET or CLIENT KILL, which a failover would answer by closing the connection.
+No master is killed during commands like CONFIG SET or CLIENT KILL, since a failover would close their connection.
 """
 
 import fnmatch
@@ -50,8 +50,8 @@ SUITES = {
         "E2E_REDIS_PY", ["-m", "not onlycluster and not redismod", *(f"tests/test_{name}.py" for name in REDIS_PY)],
         900,
         "test_(hotkeys|slowlog|latency|acl_log)|TestLock::.*(timeout|extend|reacquire|release_lock_error)|TestSubkey",
-        # The suite skips the commands of Redis 8 unless it reads that version. Its tests of subkeys give a SUBSCRIBE 10 ms,
-        # and take a later confirmation for a missing event.
+        # The suite skips the commands of Redis 8 unless it reads that version. Its tests of subkeys give
+        # a SUBSCRIBE 10 ms, and take a later confirmation for a missing event.
         {"E2E_SUITE_VERSION": "8.8.0", "E2E_SUITE_PATIENT": "TestSubkeyNotifications"},
     ),
 }
