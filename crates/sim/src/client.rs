@@ -197,6 +197,12 @@ impl World {
     pub fn stop_clients(&mut self) {
         self.hosts(Program::Client).into_iter().for_each(|host| self.sim.kill(host));
     }
+
+    /// The same, and lets the requests that are on their way arrive, so that the data no longer changes.
+    pub fn drain_clients(&mut self) {
+        self.stop_clients();
+        self.run_ms(1000);
+    }
 }
 
 struct Client {

@@ -222,7 +222,7 @@ impl Scene {
 
     /// Returns what the group holds.
     fn audit_history(&mut self) -> Result<Data, String> {
-        self.world.stop_clients();
+        self.world.drain_clients();
         let mut data = Data::new();
         for key in clients::KEYS {
             let words = crate::history::documents::read(key, 0);

@@ -101,7 +101,7 @@ impl Scene {
     }
 
     pub(super) fn audit(&mut self) -> Result<(), String> {
-        self.world.stop_clients();
+        self.world.drain_clients();
         let (host, _) = pick(&mut self.world.prng, &self.hosts);
         let data = self.read_all(host)?;
         let audit = self.world.audit_against(&data);
