@@ -10,6 +10,7 @@ use super::{Backup, gaps, unarchived};
 use crate::history::{Data, Outcome};
 use crate::{Program, World};
 use backup::audit::{self, Gap, Index};
+use group::formation::DISTANT_CARD_MS;
 use group::wire::Code;
 use machine::Service;
 use os::time::{SystemTime, UNIX_EPOCH};
@@ -107,7 +108,8 @@ impl World {
         }
         self.set_store_fault(None);
         self.wait_for_archive()?;
-        if !self.run_until(15_000, World::reports_gaps) {
+        // A standby hears of a gap with the next card from the other site.
+        if !self.run_until(15_000 + DISTANT_CARD_MS, World::reports_gaps) {
             return Err(format!("the verdict misses {:?}", self.backup_state().seen.gaps));
         }
         self.observe_backup();
