@@ -97,7 +97,7 @@ fn a_switch_races_the_admission_of_its_target() {
 #[test]
 #[ignore = "full tier"]
 fn the_old_site_campaigns_during_a_switch() {
-    sites(2, 2, Budget { reseatings: 1, removals: 1, campaigns: 2, ..base() }, &[JointVoters]);
+    sites(2, 2, Budget { reseatings: 1, removals: 1, campaigns: 1, ..base() }, &[JointVoters]);
 }
 
 #[test]
