@@ -197,6 +197,11 @@ def test_without_sentinels_but_told_to(world, master_kind, load, way):
     assert replica.cmd("REPLICAOF", "127.0.0.1", master.port) == "OK"
     wait_until(lambda: replica.cmd("DBSIZE") == 0, "the replica obeys", 60)
     wait_until(lambda: "master_empty_refused" not in replica.info("replication"), "it no longer refuses")
+    replica.wait_link_up()
+    mark = replica.log_mark()
+    master.cmd("CLIENT", "KILL", "TYPE", "replica")
+    replica.wait_log("Successful partial resynchronization", since=mark)
+    assert "master_empty_refused" not in replica.info("replication"), "a broken link does not undo the order"
 
 
 def test_a_master_with_an_empty_file_is_told_until_it_is_confirmed(world):

@@ -70,6 +70,7 @@ locked! {
         fn set_options(options: ReplicaOptions);
         fn set_extra_capa(capa: Option<&'static str>);
         fn expect_master(expected: ExpectedMaster);
+        fn set_has_keys(has_keys: bool);
         fn take_master_settings() -> Option<Vec<u8>>;
         fn note_restored();
         fn note_nonsense();

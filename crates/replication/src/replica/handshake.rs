@@ -82,6 +82,11 @@ impl ReplicaLink {
         self.expected = Some(expected);
     }
 
+    /// Says, before a handshake, whether this node has keys. Without any it has nothing to keep from an empty master.
+    pub fn set_has_keys(&mut self, has_keys: bool) {
+        self.has_keys = has_keys;
+    }
+
     /// What the master has said about itself.
     pub fn introduction(&self) -> Option<role::Introduction> {
         self.introduction.clone()
@@ -289,7 +294,7 @@ impl ReplicaLink {
         // So is one that came back empty and was told so, for who is to obey it.
         let is_named = self.named == super::Named::OnPurpose;
         // And for who has nothing to lose: sentinels find a new replica only by its master.
-        let is_blank = !self.can_continue && !self.holds_copy;
+        let is_blank = !self.has_keys || (!self.can_continue && !self.holds_copy);
         let is_obeyed = (is_named && line.starts_with(b"-READONLY"))
             || (is_blank && says_came_back_empty(line));
         self.was_answered = true;
@@ -354,7 +359,7 @@ impl ReplicaLink {
             expected.push_back(Expected::EmptyMaster);
         }
         // Without the password it has told nothing of itself.
-        let was_mute = line.starts_with(b"-NOAUTH") && self.holds_copy && !is_named;
+        let was_mute = line.starts_with(b"-NOAUTH") && self.holds_copy && !is_named && !is_blank;
         if self.empty_refused > 0 || was_mute {
             self.send_command(&[b"PING"]);
             expected.push_back(Expected::SecondPing);

@@ -185,6 +185,8 @@ pub struct ReplicaLink {
     was_answered: bool,
     /// See [`LinkStatus::empty_refused`].
     empty_refused: u64,
+    /// See [`ReplicaLink::set_has_keys`].
+    has_keys: bool,
     /// See [`ReplicaLink::keep_data`].
     keeps_data: bool,
     /// The master was asked, and lacks some of them.
@@ -255,6 +257,7 @@ impl ReplicaLink {
             named: Named::No,
             was_answered: false,
             empty_refused: 0,
+            has_keys: true,
             keeps_data: false,
             master_lacks: false,
             master_views: ViewAddrs::default(),

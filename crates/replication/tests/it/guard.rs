@@ -231,6 +231,20 @@ fn a_replica_that_comes_second_knows_the_master_for_empty_too() {
 }
 
 #[test]
+fn a_replica_without_keys_continues_with_an_empty_master() {
+    let empty = b"-READONLY This master came back empty while its replicas hold data.\r\n";
+    for answer in [&empty[..], b"-NOAUTH\r\n"] {
+        let mut r = cut_off(100);
+        r.link.set_has_keys(false);
+        r.connected();
+        r.hear(answer);
+        let psync = says(&r.hear(b"+OK\r\n+OK\r\n"));
+        assert_eq!(psync, text(&command(&["PSYNC", id('b').as_str(), "101"])));
+        assert!(!r.link.has_refused_empty());
+    }
+}
+
+#[test]
 fn data_get_no_older_while_the_master_loads() {
     for (answer, is_young) in [(&b"-LOADING\r\n"[..], true), (b"-MISCONF\r\n", false)] {
         let mut r = cut_off(100);
