@@ -11,7 +11,7 @@ import pytest
 from redis.crc import key_slot
 
 from files import folder, rewrite
-from harness import NEWER, PATIENCE, PRODUCT, RespError, encode, redoubt_binary, wait_until
+from harness import NEWER, PATIENCE, PRODUCT, RespError, encode, free_port, redoubt_binary, wait_until
 from test_cluster import build, member, members, node_id, view
 from test_command_docs import fields, trees
 from test_newer_servers import tokens
@@ -22,6 +22,8 @@ REDIS, VALKEY = "redis-8.8", "valkey-9.1"
 FAR = 4_000_000_000_000
 STREAM = "".join(f"XADD s {n} f v;" for n in range(1, 21)) + "XGROUP CREATE s g 0;XREADGROUP GROUP g c STREAMS s >;"
 COMMON = "SET a 1;SET a 2 IFEQ 1;SET a 3 IFEQ 2 GET;MSETEX 2 b x c y NX EX 9999;MSETEX 1 b z XX KEEPTTL;"
+POLYGON = """GEOADD geo 1 1 in 5 5 out;GEOSEARCHSTORE near geo BYPOLYGON 3 0 0 6 0 0 6;SET none 1;
+    GEOSEARCHSTORE none geo BYPOLYGON 3 20 20 26 20 20 26;SET far 1 EX 9999;GEOSEARCHSTORE far geo BYPOLYGON 3 0 0 9 0 0 19 STOREDIST"""
 # The product logs these as commands of Redis 7.0.
 TRANSLATED = COMMON + STREAM + """SET d 1 IFNE 0;DELEX d IFDEQ 65cd25028f98f158;SET e 1;DELEX e;
     INCREX n BYINT 7 UBOUND 5 SATURATE EX 9999;INCREX n BYFLOAT 0.25;
@@ -97,6 +99,54 @@ def test_replication(world, kinds):
 def test_redis_7_0_follows_translated_writes(world):
     master, _ = replicate(world, (PRODUCT, "redis"), TRANSLATED)
     assert rdb_version(master) == 10
+
+
+@pytest.mark.parametrize("kind", ["redis-7.2", REDIS])
+def test_a_polygon_store_reaches_servers_without_polygons(world, kind):
+    _, replica = replicate(world, (PRODUCT, kind), POLYGON)
+    assert [replica.cmd("ZCARD", key) for key in ("near", "none", "far")] == [1, 0, 2]
+
+
+@pytest.mark.parametrize("kind", ["redis", VALKEY])
+def test_a_write_that_a_replica_would_skip_is_refused(world, kind):
+    master, replica = replicate(world, (PRODUCT, kind), STREAM + "SET a 1;SET b 3;ZADD z 7 m")
+    other = world.server(PRODUCT)
+    payloads = run(other, f"HSET h f v;HPEXPIREAT h {FAR} FIELDS 1 f;XADD i IDMP p m * f v;DUMP h;DUMP i")[-2:]
+    writes = [line.split() for line in """BITOP DIFF d a b;BITOP DIFF1 d a b;BITOP ANDOR d a b;BITOP ONE d a b;
+        ZUNIONSTORE u 1 z AGGREGATE COUNT;ZINTERSTORE u 1 z AGGREGATE COUNT;XIDMPRECORD s p old 20-0;XNACK s g FAIL IDS 1 15;
+        XCFGSET s IDMP-DURATION 9999;XTRIM s MAXLEN 15 KEEPREF;XADD s DELREF * f v;XADD s IDMP p m * f v;
+        XADD s IDMPAUTO p * f v""".split(";")] + [["RESTORE", "r", 0, payload, "REPLACE"] for payload in payloads]
+    ask, before = master.raw().command, contents(master)
+    for write in writes:
+        assert f"the replica 127.0.0.1:{replica.port} would skip it" in str(ask(*write)), write
+    assert contents(master) == before
+    run(master, "BITOP AND d a b;ZUNION 1 z AGGREGATE COUNT;ZUNIONSTORE u 1 z;XTRIM s MAXLEN 19")
+    wait_equal(master, replica)
+    replica.stop()
+    wait_until(lambda: master.info("replication")["connected_slaves"] == "0", "the replica is gone")
+    assert not [write for write in writes if isinstance(ask(*write), RespError)]
+
+
+def test_a_replica_that_was_away_during_such_a_write_gets_a_full_sync(world):
+    master, replica = replicate(world, (PRODUCT, "redis"), "SET a 1;SET b 3")
+    replica.cmd("REPLICAOF", "127.0.0.1", free_port())
+    wait_until(lambda: master.info("replication")["connected_slaves"] == "0", "the replica is gone")
+    run(master, "BITOP DIFF d b a;SET later 1")
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    wait_until(lambda: replica.cmd("GET", "later"), "the replica is back")
+    assert contents(replica) == contents(master)
+    run(master, "SET later 2")
+    wait_until(lambda: replica.cmd("GET", "later") == "2", "the stream runs")
+    master.cmd("CLIENT", "KILL", "TYPE", "replica")
+    wait_until(lambda: master.info("stats")["sync_partial_ok"] == "1", "one full sync was enough")
+
+
+def test_a_replicas_replica_gets_such_a_write_by_a_full_sync(world):
+    master, middle = replicate(world, (PRODUCT, PRODUCT), "SET a 1;SET b 3")
+    last = world.server("redis", f"replicaof 127.0.0.1 {middle.port}")
+    last.wait_link_up()
+    run(master, "BITOP DIFF d b a")
+    wait_until(lambda: contents(last) == contents(master), "the write has arrived")
 
 
 @pytest.mark.parametrize("form", ["rdb", "aof", "rewritten"])

@@ -31,6 +31,20 @@ impl Ctx<'_, '_> {
             ))
         })
     }
+
+    /// Call it before a write that the log cannot express in commands of Redis 7.0; see [`keyspace::TypeGate`].
+    pub(crate) fn admit_newer_write(&self) -> Result<(), CommandError> {
+        let gate = self.keys.space().type_gate();
+        if self.env.from_master && !self.env.is_import {
+            gate.note_newer_write();
+            return Ok(());
+        }
+        gate.admit_newer_write().map_err(|peer| {
+            CommandError::owned(format!(
+                "ERR This write needs Redis 8, and {peer} would skip it. Replace or remove that server."
+            ))
+        })
+    }
 }
 
 /// Settings and circumstances of a command, the same for its whole run.

@@ -1,4 +1,4 @@
-//! Keeps JSON documents and Bloom filters away from peers that cannot handle them.
+//! Keeps JSON documents, Bloom filters and Redis 8's writes away from peers that cannot handle them.
 //!
 //! An *obstacle* is such a peer: a connected replica or follower without these types, such as Redis 7 or Valkey.
 //! Invariants:
@@ -6,6 +6,8 @@
 //! 1. The gate is open while the keyspace has such a key. It closes only under all stripes.
 //! 2. A client opens it only while there is no obstacle. A master's commands and files open it in any case.
 //! 3. While it is open, no such peer is let in.
+//! 4. A client's write that has no form in Redis 7.0 runs only while there is no obstacle, which would skip it.
+//!    Every such write is noted, so that no such peer continues from a log that has one.
 
 use crate::{Keyspace, StripeMask};
 use parking_lot::Mutex;
@@ -17,6 +19,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 pub struct TypeGate {
     /// It becomes true under a stripe, or under the lock of the obstacles.
     is_open: AtomicBool,
+    /// Whether a write without a form in Redis 7.0 has run since [`TypeGate::take_newer_write`]. It changes under stripes.
+    has_newer_write: AtomicBool,
     /// By client ID, each with a name for people.
     obstacles: Mutex<BTreeMap<u64, String>>,
 }
@@ -40,8 +44,37 @@ impl TypeGate {
         if self.is_open() {
             return Ok(());
         }
+        self.without_obstacles(|| self.open())
+    }
+
+    fn without_obstacles(&self, then: impl FnOnce()) -> Result<(), String> {
         let obstacles = self.obstacles.lock();
-        obstacles.values().next().map_or(Ok(()), |name| Err(name.clone())).map(|()| self.open())
+        obstacles.values().next().map_or(Ok(()), |name| Err(name.clone())).map(|()| then())
+    }
+
+    /// Whether the log may have a write without a form in Redis 7.0 that nobody has dealt with.
+    pub fn has_newer_write(&self) -> bool {
+        self.has_newer_write.load(Relaxed)
+    }
+
+    /// Such a write has arrived, whoever objects.
+    pub fn note_newer_write(&self) {
+        if !self.has_newer_write() {
+            self.has_newer_write.store(true, Relaxed);
+        }
+    }
+
+    /// Lets a client run such a write, whose stripes are held. The error names an obstacle.
+    pub fn admit_newer_write(&self) -> Result<(), String> {
+        if self.has_newer_write() {
+            return Ok(());
+        }
+        self.without_obstacles(|| self.note_newer_write())
+    }
+
+    /// Returns and clears [`TypeGate::has_newer_write`]. Call it under all stripes, before [`TypeGate::admit_obstacle`].
+    pub fn take_newer_write(&self) -> bool {
+        self.has_newer_write.swap(false, Relaxed)
     }
 
     /// Lets such a peer in, which is an obstacle until [`TypeGate::remove`]. False if it must be refused.
@@ -95,5 +128,16 @@ mod tests {
         gate.remove(7);
         assert_eq!(gate.admit_key(), Ok(()));
         assert!(!gate.admit_obstacle(8, "the follower".into()) && gate.obstacles().is_empty());
+    }
+
+    #[test]
+    fn a_newer_write_needs_no_obstacle_and_is_noted_once() {
+        let gate = TypeGate::default();
+        assert!(gate.admit_obstacle(7, "the replica".into()));
+        assert_eq!(gate.admit_newer_write(), Err("the replica".into()));
+        assert!(!gate.take_newer_write());
+        gate.remove(7);
+        assert_eq!(gate.admit_newer_write(), Ok(()));
+        assert!(gate.take_newer_write() && !gate.take_newer_write());
     }
 }

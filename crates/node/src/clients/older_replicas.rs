@@ -1,7 +1,8 @@
 //! Replicas and backup followers that cannot load JSON documents and Bloom filters. The keyspace's
 //! [`TypeGate`](keyspace::TypeGate) keeps such keys and such readers apart.
 //!
-//! A replica such as Redis 7 or Valkey could not load such a key, so it gets no sync while one exists.
+//! A replica such as Redis 7 or Valkey could not load such a key, so it gets no sync while one exists. It would also
+//! skip Redis 8's writes, so it gets a full sync instead of a log that has one.
 
 use crate::base::lock;
 use crate::clients::Clients;
@@ -17,7 +18,7 @@ const LACKS: &str = "does not support JSON documents and Bloom filters";
 /// What the node remembers about replicas without these types.
 #[derive(Default)]
 pub(crate) struct OlderReplicas {
-    /// Up to this offset the log may have commands for such keys.
+    /// Up to this offset the log may have commands that such a replica would skip.
     closed_at: AtomicU64,
     /// The last refusal in the log. A replica tries again each second.
     logged: Mutex<String>,
@@ -52,6 +53,11 @@ impl Clients {
                 client.peer().rsplit_once(':').unwrap_or_default().0
             ),
         };
+        if self.base.keyspace.type_gate().take_newer_write() {
+            // A replica at the very end of the log may have skipped its last command.
+            self.older_replicas.closed_at.store(self.base.log.offset() + 1, Relaxed);
+            self.dismiss_older_readers();
+        }
         if self.base.keyspace.type_gate().admit_obstacle(client.id, name.clone()) {
             client.is_older.store(true, Relaxed);
             return Ok(stdx::parse_u64(args.at(2))
@@ -74,19 +80,18 @@ impl Clients {
 
     /// Keeps the gate up to date. Call it several times a second, without stripes.
     pub fn tend_type_gate(&self) {
-        if !self.base.keyspace.type_gate().is_open() {
-            return;
-        }
         self.base.keyspace.close_unused_gate(|| {
             self.older_replicas.closed_at.store(self.base.log.offset(), Relaxed)
         });
-        self.dismiss_older_readers();
+        let gate = self.base.keyspace.type_gate();
+        if gate.is_open() || gate.has_newer_write() {
+            self.dismiss_older_readers();
+        }
     }
 
-    /// This node's master has opened the gate, although replicas or followers without these types read from this node.
+    /// This node's master has sent what they cannot take.
     fn dismiss_older_readers(&self) {
-        let gate = self.base.keyspace.type_gate();
-        for id in gate.obstacles().into_iter().filter(|_| gate.is_open()) {
+        for id in self.base.keyspace.type_gate().obstacles() {
             if let Some(client) = self.get(id).filter(|it| it.replica.load(Relaxed)) {
                 self.kill(&client);
             }

@@ -82,6 +82,9 @@ fn bitop(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             b" must be called with at least two source keys.",
         ]));
     }
+    if !matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not) {
+        ctx.admit_newer_write()?;
+    }
     let mut len = 0;
     for key in args.tail(3).iter() {
         len = len.max(ctx.keys.string(key)?.map_or(0, |text| text.len()));

@@ -11,7 +11,7 @@ use keyspace::{EventClass, SetTtl};
 use persistence::dump::{dump_within, is_newer_than_needed, restore_within};
 use persistence::rdb::{DecodeOptions, EncodeOptions};
 use resp::{Args, NoMemory, OwnedArgs, Quota};
-use structures::ValueRef;
+use structures::{Value, ValueRef};
 
 /// DUMP key
 pub const DUMP: Command<DataFn> = Command::new(
@@ -120,8 +120,11 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         .map_err(|error| CommandError::owned(error.to_string()).with_detail(error.detail()))?;
     // A payload may be compressed.
     crate::size::check_value(ctx.env, || crate::size::of_value(&value))?;
-    if let structures::Value::Json(_) | structures::Value::Bloom(_) = value {
-        ctx.admit_module_key()?;
+    match &value {
+        Value::Json(_) | Value::Bloom(_) => ctx.admit_module_key()?,
+        Value::Hash(hash) if hash.has_times() => ctx.admit_newer_write()?,
+        Value::Stream(stream) if stream.is_extended() => ctx.admit_newer_write()?,
+        _ => {}
     }
     let at = match (ttl, options.absttl) {
         (0, _) => None,

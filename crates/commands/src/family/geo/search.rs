@@ -14,7 +14,7 @@ use crate::{
     KeyList, KeySpec, at,
 };
 use keyspace::EventClass;
-use resp::{Args, NoMemory, Quota};
+use resp::{Args, NoMemory, OwnedArgs, Quota};
 use std::cmp::Ordering;
 use structures::{ScoreRange, Value, Zset};
 
@@ -457,7 +457,7 @@ fn search(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, form: Form) -> CommandResult {
     };
     let unit = search.map_or(1.0, |search| search.unit);
     match request.store {
-        Some(key) => store_found(ctx, key, &found, unit, request.store_dist, form),
+        Some(key) => store_found(ctx, key, &found, unit, &request, form),
         None => {
             ctx.reply.allow_cut();
             show(ctx, &request, &found, unit);
@@ -492,19 +492,38 @@ fn store_found(
     key: &[u8],
     found: &[Found],
     unit: f64,
-    store_dist: bool,
+    request: &Request<'_>,
     form: Form,
 ) -> CommandResult {
     let members = found.iter().map(|one| structures::Elem::Bytes(&one.member));
     ctx.reply.quota().take_with(|| members.map(size::in_zset).sum())?;
     let scored = found.iter().map(|one| {
-        let score = if store_dist { one.distance / unit } else { one.score };
+        let score = if request.store_dist { one.distance / unit } else { one.score };
         // A distance that is no number can't be a score.
-        (structures::Elem::Bytes(&one.member), if score.is_nan() { 0.0 } else { score })
+        (&one.member[..], if score.is_nan() { 0.0 } else { score })
     });
-    let zset = Box::new(Zset::of(scored, found.len(), &ctx.env.limits));
+    let elements = scored.clone().map(|(member, score)| (structures::Elem::Bytes(member), score));
+    let zset = Box::new(Zset::of(elements, found.len(), &ctx.env.limits));
     let event = if form.by_words() { "geosearchstore" } else { "georadiusstore" };
     let len = zset.len();
     ctx.keys.dirty((len as u64).saturating_sub(1));
-    store(ctx, key, Value::Zset(zset), len, EventClass::ZSET, event)
+    let effect = store(ctx, key, Value::Zset(zset), len, EventClass::ZSET, event)?;
+    if !ctx.env.recorded || !matches!(request.shape, Some((Shape::Polygon(_), _))) {
+        return Ok(effect);
+    }
+    // Only Valkey knows polygons, so the log gets the result.
+    let mut commands = vec![OwnedArgs::from_parts(&[b"DEL", key])];
+    commands.extend((len > 0).then(|| zadd_of(key, scored)));
+    Ok(Effect::Replace(commands))
+}
+
+fn zadd_of<'a>(key: &[u8], scored: impl Iterator<Item = (&'a [u8], f64)>) -> OwnedArgs {
+    let (mut zadd, mut text) = (OwnedArgs::from_parts(&[b"ZADD", key]), Vec::new());
+    for (member, score) in scored {
+        text.clear();
+        stdx::format_f64(&mut text, score);
+        zadd.push(&text);
+        zadd.push(member);
+    }
+    zadd
 }

@@ -38,7 +38,8 @@ struct AddOptions<'a> {
 }
 
 impl<'a> AddOptions<'a> {
-    fn parse(env: &Env, args: &Args<'a>) -> Result<AddOptions<'a>, CommandError> {
+    fn parse(ctx: &Ctx<'_, '_>, args: &Args<'a>) -> Result<AddOptions<'a>, CommandError> {
+        let env = ctx.env;
         let (mut trim, mut idmp) = (TrimOptions::default(), IdmpOption::default());
         let (mut make, mut index) = (true, 2);
         let new_id = loop {
@@ -63,6 +64,9 @@ impl<'a> AddOptions<'a> {
             return Err(CommandError::new(
                 "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
             ));
+        }
+        if idmp.producer.is_some() || trim.has_policy() {
+            ctx.admit_newer_write()?;
         }
         Ok(AddOptions { make, trim: trim.finish_add(env)?, idmp, new_id, index })
     }
@@ -110,7 +114,7 @@ fn original_of(
 
 /// Source: redis 7.0 `t_stream.c:xaddCommand`.
 fn xadd(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let AddOptions { make, trim, idmp, new_id, index } = AddOptions::parse(ctx.env, args)?;
+    let AddOptions { make, trim, idmp, new_id, index } = AddOptions::parse(ctx, args)?;
     let pairs: SmallVec<[&[u8]; 8]> = args.tail(index + 1).iter().collect();
     if pairs.len() < 2 || !pairs.len().is_multiple_of(2) {
         return Err(CommandError::arity("xadd"));

@@ -89,6 +89,7 @@ pub const XCFGSET: Command<DataFn> = Command::new(
 );
 
 fn xcfgset(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
+    ctx.admit_newer_write()?;
     let key = args.at(1);
     let stream = ctx.keys.stream_mut(key)?.ok_or(CommandError::NO_SUCH_KEY)?;
     let old = stream.dedup().map_or(ctx.env.limits.stream_dedup_window, Dedup::window);
@@ -138,6 +139,7 @@ pub const XIDMPRECORD: Command<DataFn> = Command::new(
 );
 
 fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
+    ctx.admit_newer_write()?;
     let (key, producer, message, id) = (args.at(1), args.at(2), args.at(3), strict(args.at(4), 0)?);
     if producer.is_empty() {
         return Err(CommandError::new("ERR producer ID must be non-empty"));

@@ -83,6 +83,7 @@ impl Request {
 }
 
 fn xnack(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
+    ctx.admit_newer_write()?;
     let (key, name) = (args.at(1), args.at(2));
     let stream = ctx.keys.stream_mut(key)?.filter(|stream| stream.group(name).is_some());
     let stream = stream.ok_or_else(|| no_key_or_group(key, name))?;

@@ -90,6 +90,11 @@ impl TrimOptions {
         Ok(threshold_at - at + 1)
     }
 
+    /// Whether KEEPREF, DELREF or ACKED was given.
+    pub fn has_policy(&self) -> bool {
+        self.policy.is_some()
+    }
+
     /// [`finish`](TrimOptions::finish) for XADD, to which a LIMIT without a threshold is no less wrong when it is 0.
     pub fn finish_add(self, env: &Env) -> Result<Option<Trim>, CommandError> {
         let lone = self.limit.is_some() && !env.from_master;
@@ -189,6 +194,9 @@ fn xtrim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             0 => return Err(CommandError::SYNTAX),
             read => index += read,
         }
+    }
+    if options.has_policy() {
+        ctx.admit_newer_write()?;
     }
     let Some(trim) = options.finish(ctx.env)? else {
         return Err(CommandError::new(

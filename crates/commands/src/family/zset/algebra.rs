@@ -458,6 +458,9 @@ fn store_result(
     name: &'static str,
 ) -> CommandResult {
     let request = Request::parse(ctx, args, operation, Form::Store, name)?;
+    if matches!(request.aggregate, Aggregate::Count) {
+        ctx.admit_newer_write()?;
+    }
     ctx.reply.quota().take_with(|| request.bytes(ctx.keys, args, operation))?;
     let mut result = request.compute(ctx.keys, args, operation);
     result.compact(&ctx.env.limits);
