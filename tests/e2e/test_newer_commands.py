@@ -23,7 +23,8 @@ FAR = 4_000_000_000_000
 STREAM = "".join(f"XADD s {n} f v;" for n in range(1, 21)) + "XGROUP CREATE s g 0;XREADGROUP GROUP g c STREAMS s >;"
 COMMON = "SET a 1;SET a 2 IFEQ 1;SET a 3 IFEQ 2 GET;MSETEX 2 b x c y NX EX 9999;MSETEX 1 b z XX KEEPTTL;"
 POLYGON = """GEOADD geo 1 1 in 5 5 out;GEOSEARCHSTORE near geo BYPOLYGON 3 0 0 6 0 0 6;SET none 1;
-    GEOSEARCHSTORE none geo BYPOLYGON 3 20 20 26 20 20 26;SET far 1 EX 9999;GEOSEARCHSTORE far geo BYPOLYGON 3 0 0 9 0 0 19 STOREDIST"""
+    GEOSEARCHSTORE none geo BYPOLYGON 3 20 20 26 20 20 26;SET far 1 EX 9999;
+    GEOSEARCHSTORE far geo BYPOLYGON 3 0 0 9 0 0 19 STOREDIST"""
 # The product logs these as commands of Redis 7.0.
 TRANSLATED = COMMON + STREAM + """SET d 1 IFNE 0;DELEX d IFDEQ 65cd25028f98f158;SET e 1;DELEX e;
     INCREX n BYINT 7 UBOUND 5 SATURATE EX 9999;INCREX n BYFLOAT 0.25;
@@ -113,9 +114,10 @@ def test_a_write_that_a_replica_would_skip_is_refused(world, kind):
     other = world.server(PRODUCT)
     payloads = run(other, f"HSET h f v;HPEXPIREAT h {FAR} FIELDS 1 f;XADD i IDMP p m * f v;DUMP h;DUMP i")[-2:]
     writes = [line.split() for line in """BITOP DIFF d a b;BITOP DIFF1 d a b;BITOP ANDOR d a b;BITOP ONE d a b;
-        ZUNIONSTORE u 1 z AGGREGATE COUNT;ZINTERSTORE u 1 z AGGREGATE COUNT;XIDMPRECORD s p old 20-0;XNACK s g FAIL IDS 1 15;
-        XCFGSET s IDMP-DURATION 9999;XTRIM s MAXLEN 15 KEEPREF;XADD s DELREF * f v;XADD s IDMP p m * f v;
-        XADD s IDMPAUTO p * f v""".split(";")] + [["RESTORE", "r", 0, payload, "REPLACE"] for payload in payloads]
+        ZUNIONSTORE u 1 z AGGREGATE COUNT;ZINTERSTORE u 1 z AGGREGATE COUNT;XIDMPRECORD s p old 20-0;
+        XNACK s g FAIL IDS 1 15;XCFGSET s IDMP-DURATION 9999;XTRIM s MAXLEN 15 KEEPREF;XADD s DELREF * f v;
+        XADD s IDMP p m * f v;XADD s IDMPAUTO p * f v""".split(";")]
+    writes += [["RESTORE", "r", 0, payload, "REPLACE"] for payload in payloads]
     ask, before = master.raw().command, contents(master)
     for write in writes:
         assert f"the replica 127.0.0.1:{replica.port} would skip it" in str(ask(*write)), write
