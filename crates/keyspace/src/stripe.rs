@@ -633,6 +633,15 @@ impl Keyspace {
         (0..self.databases()).map(|db| self.db_size(db).0).sum()
     }
 
+    /// False only if there is no key. It waits for no stripe: one that is taken may have keys.
+    pub fn may_have_keys(&self) -> bool {
+        let is_empty = |stripe: usize| {
+            self.try_hold(StripeMask::of(stripe))
+                .is_ok_and(|mut held| held.each().all(|it| it.dbs.iter().all(DbStripe::is_empty)))
+        };
+        !(0..self.stripes()).all(is_empty)
+    }
+
     /// The counters of all stripes.
     pub fn stats(&self) -> KeyspaceStats {
         let mut all = KeyspaceStats::default();

@@ -82,9 +82,12 @@ impl ReplicaLink {
         self.expected = Some(expected);
     }
 
-    /// Says, before a handshake, whether this node has keys. Without any it has nothing to keep from an empty master.
+    /// Says, before a handshake, whether this node may have keys. Without any it has nothing to keep from an empty master.
     pub fn set_has_keys(&mut self, has_keys: bool) {
         self.has_keys = has_keys;
+        if !has_keys {
+            self.empty_refused = 0;
+        }
     }
 
     /// What the master has said about itself.

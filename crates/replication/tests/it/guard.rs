@@ -235,6 +235,10 @@ fn a_replica_without_keys_continues_with_an_empty_master() {
     let empty = b"-READONLY This master came back empty while its replicas hold data.\r\n";
     for answer in [&empty[..], b"-NOAUTH\r\n"] {
         let mut r = cut_off(100);
+        // At first it could not tell.
+        r.connected();
+        r.hear(empty);
+        r.pass(1000);
         r.link.set_has_keys(false);
         r.connected();
         r.hear(answer);

@@ -405,7 +405,7 @@ impl LinkDriver {
                             let place = Place { ip, gateways: node.base.host.gateways() };
                             let connected = ReplicaInput::Connected { link, place };
                             let expected = node.expected_master();
-                            let has_keys = node.keyspace.key_count() > 0;
+                            let has_keys = node.keyspace.may_have_keys();
                             node.ha.repl().link().expect_master(expected);
                             node.ha.repl().link().set_has_keys(has_keys);
                             node.ha.repl().link().handle_input(now, connected);
