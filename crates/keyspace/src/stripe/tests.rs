@@ -233,6 +233,17 @@ fn keys_expire_when_their_time_comes_and_not_before() {
 }
 
 #[test]
+fn a_taken_stripe_may_have_keys() {
+    let space = Keyspace::new(2, 1, StripeBy::Hash);
+    assert!(!space.may_have_keys());
+    let held = space.hold(StripeMask(1));
+    assert!(space.may_have_keys());
+    drop(held);
+    all_keys(&space, 1, 0).set_string(b"a", b"v", SetTtl::Clear);
+    assert!(space.may_have_keys());
+}
+
+#[test]
 fn due_keys_are_counted() {
     let space = Keyspace::new(2, 1, StripeBy::Hash);
     for (key, db, at) in [("a", 0, 100), ("b", 1, 100), ("c", 0, 200), ("d", 1, 100_000)] {
