@@ -52,7 +52,8 @@ pub fn run(setting: &Setting) -> Result<Report> {
         return Ok(report);
     }
     measure(&mut report, None, rounds)?;
-    if !Command::new("ldd").arg(paths::redoubt_binary()).output()?.status.success() {
+    let libraries = Command::new("ldd").arg(paths::redoubt_binary()).output()?.stdout;
+    if !String::from_utf8_lossy(&libraries).contains("libc.so") {
         println!("  SKIPPED: separate disks need a dynamically linked binary");
         return Ok(report);
     }
